@@ -63,10 +63,11 @@ from .runner.lazy_run import Run, RunSummary
 from .runner.loaded_extractors import LoadedExtractor, add_run_settings, name_extractors
 from .runner.notices import warn_about_stride_gaps, warn_about_unused_prompts
 from .runner.progress import ProgressObserver
-from .runner.request import RUN_SETTING_NAMES, Request
+from .runner.request import Request
 from .runner.status import Status, status
 from .settings.parsing import coerce, get_setting_names
 from .settings.recipes import find_recipe
+from .settings.run_settings import RUN_SETTING_NAMES
 from .storage.write_guard import WriteGuard
 
 if TYPE_CHECKING:
@@ -493,10 +494,7 @@ def load(
     (extractor,) = replace(request, features=features).build_extractors()
     warn_about_unused_prompts(request)
     warn_about_stride_gaps(request, [extractor])
-    given_setting_names = [
-        name.removeprefix(f"{extractor.name}.") for name in request.given_settings - RUN_SETTING_NAMES
-    ]
-    loaded = load_and_wrap(extractor, request.run, request.get_feature(extractor.name), given_setting_names)
+    loaded = load_and_wrap(extractor, request.run, request.get_feature(extractor.name), request.origins)
     defer_conversions(loaded)  # any conversion to OpenVINO runs in the background
     return loaded
 

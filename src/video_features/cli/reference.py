@@ -29,14 +29,14 @@ from ..messages import ALIASES, shell_quote
 from ..models import registry
 from ..models.custom.arguments import open_feature
 from ..models.custom.base import CustomFeature, FeatureRef
-from ..models.lookup import Selection, format_config_command, resolve_settings, select
+from ..models.lookup import Selection, address_settings, format_config_command, resolve_settings, select
 from ..runner.request import Request, merge_settings
 from ..settings import RunSettings, unknown_name_message
 from ..settings.config_files import FEATURE_KEY, resolve_run_aliases
+from ..settings.origins import Origin
 from ..settings.parsing import coerce, drop_empty_values, get_setting_names, is_known_setting
 from ..settings.reference_config import (
     INPUT_MISTAKES,
-    RUN_DEFAULTS,
     check_folders_differ,
     list_gpus,
 )
@@ -130,14 +130,13 @@ def _build_request(values: Mapping[str, Any], typed: Mapping[str, str]) -> Reque
     from_clone = {}
     if not typed.get(CONFIG_KEY) and not isinstance(name, CustomFeature):
         from_clone = read_clone_config(name, values)
-    request = dotlist_to_request({**from_clone, **values})
-    has_step_from_file = typed.get(CONFIG_KEY) and "step_size" in values and "step_size" not in typed
+    origins = dict.fromkeys(from_clone, Origin.CLONE)
+    origins |= {key: Origin.CONFIG for key in values if key not in typed}
+    request = dotlist_to_request({**from_clone, **values}, origins)
+    has_step_from_file = origins.get("step_size") is Origin.CONFIG
     if name == "i3d" and has_step_from_file and "stack_size" not in typed:  # a typed `stack_size` has its own warning
         warn_if_i3d_step_is_too_long(typed[CONFIG_KEY], request.features[name])
-    if name == "i3d" and "step_size" in from_clone:  # it already fits the clips, and needs no warning about gaps
-        typed = {**typed, "step_size": from_clone["step_size"]}
-    clone_settings = frozenset(from_clone.keys() - RUN_DEFAULTS.keys())
-    return replace(request, clone_settings=clone_settings).with_override_layer(typed)
+    return request
 
 
 def _describe_wrong_input(request: Request, values: Mapping[str, Any]) -> str:
@@ -227,8 +226,8 @@ def _get_feature(values: Mapping[str, Any]) -> FeatureRef:
     return names[0].strip()
 
 
-def dotlist_to_request(values: Mapping[str, Any]) -> Request:
-    """Validate parsed `key=value` arguments and build the request."""
+def dotlist_to_request(values: Mapping[str, Any], origins: Mapping[str, Origin] | None = None) -> Request:
+    """Validate parsed `key=value` arguments and build the request. `origins` has the keys that were not typed."""
     feature = _get_feature(values)
     name = str(feature)
     if "device_ids" in values and _has_default_flow(values):
@@ -236,6 +235,8 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     selection = select(feature)
     values = resolve_settings({name: selection}, values)
     config = parse_config({**values, FEATURE_TYPE_KEY: name}, [feature])
+    not_typed = address_settings({name: selection}, origins or {})
+    config = replace(config, origins=dict.fromkeys(config.settings, Origin.USER) | not_typed)
     _check_names(name, selection, config.settings)
     check_folders_differ(config.settings.get("output_path", REFERENCE_DEFAULTS["output_path"]), values.get("tmp_path"))
     # There is nothing to override, but `with_overrides` also logs the config's warnings, and replaces an unavailable
@@ -243,7 +244,7 @@ def dotlist_to_request(values: Mapping[str, Any]) -> Request:
     request = config.with_overrides({}, (), None).to_request([feature], REFERENCE_DEFAULTS)
     if not request.videos and not request.run.retry_failed:
         raise SettingsError("no videos: give video_paths=PATH or file_with_video_paths=FILE")
-    return replace(request, is_reference_syntax=True)
+    return replace(request, origins=replace(request.origins, is_reference_syntax=True))
 
 
 def _explain_options(option: str, words: Sequence[str]) -> SettingsError:

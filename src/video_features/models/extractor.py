@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field, fields
 from functools import lru_cache
 from pathlib import PurePath
@@ -18,6 +18,7 @@ from ..messages import ALIASES
 from ..results import Features
 from ..settings import FeatureSettings, RunSettings
 from ..settings.column_map import parse_column_map
+from ..settings.origins import SettingOrigins
 from ..settings.parsing import get_model_name, is_model_field
 from ..settings.player_defaults import resolve_auto
 from ..settings.recipes.recipe import to_absolute_recipe
@@ -38,7 +39,7 @@ class LoadArguments:
             dictionaries, because a settings class that is created at run time cannot be pickled.
         fingerprint: A hash of the settings, checkpoints and segment table when `load` was called. Workers cache
             extractors by their arguments, so replacing one of these files makes a worker build a new extractor.
-        given_settings: The names of the settings that the caller or the recipe has chosen.
+        origins: Who has set each of the feature's settings.
     """
 
     feature: FeatureRef
@@ -48,7 +49,7 @@ class LoadArguments:
     show_pred: bool
     fingerprint: str
     recipe: str | None
-    given_settings: tuple[str, ...]
+    origins: SettingOrigins = field(hash=False)
     column_map: str | None
 
 
@@ -172,8 +173,8 @@ class Extractor:
         return hashlib.sha256(cloudpickle.dumps(self)).hexdigest()
 
 
-def load_and_wrap(core: ExtractorCore, run: RunSettings, feature: FeatureRef, given: Iterable[str]) -> Extractor:
-    """Load the models of `core`, and wrap it. `given` names the settings that the caller or the recipe has set."""
+def load_and_wrap(core: ExtractorCore, run: RunSettings, feature: FeatureRef, origins: SettingOrigins) -> Extractor:
+    """Load the models of `core`, and wrap it."""
     load_extractor(core, run)
     values = {}
     for item in [core] if core.segmenter is None else [core, core.segmenter]:
@@ -186,7 +187,7 @@ def load_and_wrap(core: ExtractorCore, run: RunSettings, feature: FeatureRef, gi
         show_pred=run.show_pred,
         fingerprint=core.provenance().get_fingerprint(),
         recipe=None if run.recipe is None else to_absolute_recipe(run.recipe),
-        given_settings=tuple(sorted(given)),
+        origins=origins.for_extractor(core.name),
         column_map=str(run.column_map) if run.column_map else None,
     )
     return Extractor(arguments, core)
@@ -226,7 +227,7 @@ def _rebuild(arguments: LoadArguments) -> ExtractorCore:
         predict=arguments.show_pred,
         column_map=parse_column_map(arguments.column_map),
         feature_by_name=feature_by_name,
-        given=arguments.given_settings,
+        origins=arguments.origins,
         device=arguments.device,
     )
     extractor = extractors[0].changed(name=arguments.name)

@@ -7,7 +7,7 @@ Some values of the `segments` setting need another feature: segments=shots needs
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields, replace
 from functools import cache
 from pathlib import Path
@@ -35,6 +35,7 @@ from ..runtimes.memory_budget import set_memory_limit
 from ..settings import FeatureSettings, RunSettings
 from ..settings.column_map import ColumnMap
 from ..settings.feature_settings import get_segmentation_settings
+from ..settings.origins import Origin, SettingOrigins
 from ..settings.parsing import drop_empty_values, get_model_name, get_setting_names, parse_settings
 from ..settings.recipes import find_recipe, list_recipes
 from ..settings.sampling_choices import SamplingChoices
@@ -63,19 +64,18 @@ log = logging.getLogger(__name__)
 def build_extractors(
     features: Mapping[str, FeatureSettings],
     *,
+    origins: SettingOrigins,
     predict: bool,
     source_fps: float | None = None,
     column_map: ColumnMap | None = None,
     feature_by_name: Mapping[str, FeatureRef] | None = None,
-    given: Collection[str] = (),
     device: str | None = None,
     is_dry_run: bool = False,
 ) -> list[ExtractorCore]:
     """Build one extractor for each entry of `features`, without loading weights.
 
     A key of `features` may name a model, such as "siglip". `feature_by_name` then maps that key to the feature that
-    runs the model, such as "hf_image". `given` names the settings that the user has set, with or without a prefix.
-    Raises SettingsError if a table of segments cannot be read.
+    runs the model, such as "hf_image". Raises SettingsError if a table of segments cannot be read.
     """
     requested = add_segmenting_features(features, None, feature_by_name)
 
@@ -84,7 +84,7 @@ def build_extractors(
         check_declarations(type(settings))
         feature = (feature_by_name or {}).get(name, name)
         with suggesting_feature(feature, get_model_name(settings)), building_models(fixes_cores=False):
-            extractor = registry.family(feature).build(settings, predict=predict, given=select_given(given, name))
+            extractor = registry.family(feature).build(settings, predict=predict, given=origins.list_given(name))
             built[name] = _resolve_outputs(extractor, feature, device, is_dry_run=is_dry_run)
 
     read_table = cache(lambda file: SegmentFile(file, source_fps, column_map))
@@ -104,16 +104,11 @@ def build_extractors(
     return [connect_segments(name) for name in features]
 
 
-def select_given(given: Collection[str], name: str) -> set[str]:
-    """Return the names of the given settings as one extractor sees them: `clip.precision` becomes `precision`."""
-    return {setting.removeprefix(f"{name}.") for setting in given}
-
-
 def build_run_extractors(
     features: Mapping[str, FeatureSettings],
     run: RunSettings,
     feature_by_name: Mapping[str, FeatureRef],
-    given: Collection[str],
+    origins: SettingOrigins,
     *,
     device: str | None = None,
     is_dry_run: bool = False,
@@ -125,7 +120,7 @@ def build_run_extractors(
         source_fps=run.source_fps,
         column_map=run.column_map,
         feature_by_name=feature_by_name,
-        given=given,
+        origins=origins,
         device=device or run.device_names[0],
         is_dry_run=is_dry_run,
     )
@@ -227,7 +222,8 @@ def build_extractor(feature: FeatureRef, settings: Mapping[str, Any], *, predict
     """Build one extractor from untyped feature settings, without loading weights."""
     name = str(feature)
     parsed = parse_settings(registry.family(feature).Settings, drop_empty_values(settings), owner=name)
-    return build_extractors({name: parsed}, predict=predict, feature_by_name={name: feature}, given=settings)[0]
+    origins = SettingOrigins(dict.fromkeys(settings, Origin.USER))
+    return build_extractors({name: parsed}, origins=origins, predict=predict, feature_by_name={name: feature})[0]
 
 
 def with_absolute_paths(feature: FeatureRef, settings: FeatureSettings) -> FeatureSettings:

@@ -99,9 +99,8 @@ class Job:
 
     def suggest_tensor_cores(self) -> None:
         """Log a hint if `fast` would use tensor cores that this run leaves idle."""
-        given = {name.rpartition(".")[2] for name in self.prepared.request.given_settings}
         for extractor, device in product(self.prepared.context.extractors, self.prepared.devices):
-            message = describe_idle_tensor_cores(extractor, device, given)
+            message = describe_idle_tensor_cores(extractor, device, self.prepared.request.origins)
             if message is not None:
                 log.info(message)
                 self._has_suggested_fast = True

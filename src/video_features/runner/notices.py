@@ -20,6 +20,7 @@ from ..results import Outcome
 from ..runtimes.devices import Device
 from ..settings import FeatureSettings
 from ..settings.feature_settings import is_fast
+from ..settings.origins import Origin, SettingOrigins
 from ..settings.parsing import get_setting_names
 from ..settings.reference_config import limit_i3d_step
 from ..settings.sampling_choices import list_unused_settings
@@ -199,14 +200,12 @@ def warn_about_stride_gaps(request: Request, extractors: Iterable[ExtractorCore]
 
 def _has_default_stride(request: Request, name: str) -> bool:
     """Return whether the stride is the model's default, or comes from a config or recipe with another clip length."""
-    for layer in reversed(request.override_layers):
-        names = {key.removeprefix(f"{name}.") for key in layer}
-        if "step_size" in names:
-            break
-        if "stack_size" in names:
-            return True
-    is_given = not request.given_settings.isdisjoint(["step_size", f"{name}.step_size"])
-    return not is_given or request.features[name].shared.step_size is None  # `null` selects the default
+    step_origin = request.origins.get(name, "step_size")
+    if step_origin is Origin.DEFAULT or request.features[name].shared.step_size is None:  # `null` selects the default
+        return True
+    if step_origin is Origin.CLONE and name == "i3d":  # `read_clone_config` has already fitted it to the clips
+        return False
+    return request.origins.get(name, "stack_size") > step_origin
 
 
 def _has_stride_gaps(extractor: ExtractorCore) -> bool:
@@ -225,11 +224,12 @@ def _has_stride_gaps(extractor: ExtractorCore) -> bool:
     return not is_single_clip
 
 
-def describe_idle_tensor_cores(extractor: ExtractorCore, device: Device, given: Collection[str]) -> Message | None:
-    """Return a hint if `fast` would use tensor cores that an extractor leaves idle. `given` are the user's settings."""
+def describe_idle_tensor_cores(extractor: ExtractorCore, device: Device, origins: SettingOrigins) -> Message | None:
+    """Return a hint if `fast` would use tensor cores that an extractor leaves idle."""
     if device.type != "cuda" or is_fast(extractor.settings) or extractor.settings.tf32:
         return None
-    if "precision" in given or "tf32" in given:  # `fast` keeps these, also if they come from a saved config
+    # `fast` keeps these, also if they come from a saved config.
+    if origins.is_given_to_any("precision") or origins.is_given_to_any("tf32"):
         return None
     number_format = extractor.fast_choices.choose_format(device)
     hint = Hint("{fast} uses this GPU's tensor cores ({}), with nearly the same results", number_format, fast=True)

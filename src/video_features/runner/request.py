@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
+from os import PathLike
 from typing import TYPE_CHECKING, Any
 
 from .._utils.hints import ConfigKeys, is_command_running, render
@@ -13,7 +14,7 @@ from ..errors import SettingsError
 from ..messages import Hint, Message, Setting, either
 from ..model_info.feature_traits import get_traits
 from ..models.custom.base import FeatureRef
-from ..models.lookup import Selection, format_config_command, resolve_settings, select
+from ..models.lookup import Selection, address_settings, format_config_command, resolve_settings, select
 from ..models.registry import family, list_features, names
 from ..outputs.formats import normalize_format
 from ..results.vectors import SPEECH
@@ -21,6 +22,7 @@ from ..settings import FeatureSettings, RunSettings, unknown_name_message
 from ..settings.column_map import ColumnMap
 from ..settings.config_files import split_setting_name
 from ..settings.conflicts import list_replaced
+from ..settings.origins import Origin, SettingOrigins
 from ..settings.parsing import (
     drop_empty_values,
     get_model_name,
@@ -32,6 +34,7 @@ from ..settings.parsing import (
 from ..settings.player_defaults import AUTO
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
+from ..settings.run_settings import RUN_SETTING_NAMES
 from ..settings.shared import get_group, is_shared
 from ..settings.usual_names import unknown_setting_message
 from ..settings.validation import is_switch, list_choices
@@ -45,27 +48,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-RUN_SETTING_NAMES = {field.name for field in fields(RunSettings)}
 # These settings are assigned to features last, because a feature's other settings decide whether they apply to it.
 DEPENDENT_SETTINGS = ("sampling", "token_grid")
 RATE_SETTINGS = {"extraction_fps", "frame_step"}
-
-
-@dataclass(frozen=True)
-class SettingOrigins:
-    """Where a run's settings come from, so that a hint names only options that the user can remove.
-
-    Attributes:
-        given: The same as `Request.given_settings`.
-        from_recipe: The keys of `Recipe.settings`.
-        from_clone: The same as `Request.clone_settings`.
-        is_reference_syntax: The same as in `Request`.
-    """
-
-    given: frozenset[str] = frozenset()
-    from_recipe: frozenset[str] = frozenset()
-    from_clone: frozenset[str] = frozenset()
-    is_reference_syntax: bool = False
 
 
 @dataclass(frozen=True)
@@ -78,12 +63,9 @@ class Request:
         list_file: The file that `videos` was read from, if any. Of several files, the first.
         feature_by_name: Maps extractor names to features, such as {"siglip": "hf_image"}. A name that is itself a
             feature is omitted, unless the feature is a user's model (`CustomFeature`).
-        given_settings: The settings that the user, a config or the recipe has set, such as `clip.batch_size`.
+        origins: Who has set each setting.
         loaded: The extractors that the caller has passed in place of a name, by name.
-        is_reference_syntax: Whether this is a `key=value` command, whose outputs keep the names of the video files.
-        override_layers: The names of the settings that override the recipe, and of those that override the config.
         may_add_workers: Whether the run may start more workers on its GPUs, instead of only suggesting them.
-        clone_settings: The feature settings that come from the config file in a clone of v-iashin/video_features.
         is_from_data_frame: Whether `videos` are the rows of a DataFrame, whose outputs are named as for a `list_file`.
         has_reference_inputs: Whether the syntax of v-iashin/video_features has turned the corrections off.
     """
@@ -94,12 +76,9 @@ class Request:
     recipe: Recipe | None = None
     list_file: str | None = None
     feature_by_name: dict[str, FeatureRef] = field(default_factory=dict)
-    given_settings: frozenset[str] = field(default=frozenset(), compare=False)
+    origins: SettingOrigins = field(default_factory=SettingOrigins, compare=False)
     loaded: Mapping[str, LoadedExtractor] = field(default_factory=dict, compare=False)
-    is_reference_syntax: bool = field(default=False, compare=False)
-    override_layers: tuple[frozenset[str], ...] = field(default=(), compare=False)
     may_add_workers: bool = field(default=False, compare=False)
-    clone_settings: frozenset[str] = field(default=frozenset(), compare=False)
     is_from_data_frame: bool = False
     has_reference_inputs: bool = field(default=False, compare=False)
 
@@ -110,6 +89,7 @@ class Request:
         settings: Mapping[str, Any],
         videos: VideoInputs = (),
         loaded: Mapping[str, LoadedExtractor] | None = None,
+        origins: Mapping[str, Origin] | None = None,
     ) -> Request:
         """Parse untyped settings, and distribute them to the run and the features.
 
@@ -118,11 +98,12 @@ class Request:
             settings: `setting: value` for the run or for all features; `name.setting: value` or
                 `name: {setting: value}` for one feature. Values may be strings, as on a command line.
             loaded: Extractors from `load`, keyed by their names in `features`. They keep their own settings.
+            origins: Where the values in `settings` come from, by the same keys. By default, from the user.
 
         Raises:
             SettingsError: A name is unknown, a value is invalid, or no feature is given.
         """
-        settings = overrides = drop_empty_values(settings)
+        settings = drop_empty_values(settings)
         recipe = None if settings.get("recipe") is None else find_recipe(settings["recipe"])
         if features is None:
             if recipe is None:
@@ -133,51 +114,32 @@ class Request:
             str(name): Selection(loaded[str(name)].arguments.feature) if str(name) in loaded else select(name)
             for name in list_features(features)
         }
+        recipe_settings = {}
         if recipe is not None:
-            # If `load` has already applied the recipe, applying it again would undo the keywords given to `load`.
-            recipe_source = to_absolute_recipe(settings["recipe"])
-            was_applied_by_load = all(
-                name in loaded and loaded[name].arguments.recipe == recipe_source for name in selections
-            )
-            settings = _apply_recipe(recipe, selections, settings, only_to_run=was_applied_by_load)
-        settings = resolve_settings(selections, settings)
+            recipe_settings = _select_recipe_settings(recipe, settings["recipe"], selections, loaded)
+        given = resolve_settings(selections, settings, recipe_settings)
+        settings = given
+        if recipe_settings:
+            settings = resolve_settings(selections, _apply_recipe(recipe_settings, selections, given))
         _check_model_is_unambiguous(selections, settings)
         run, settings_by_name = _split_settings(selections, settings, loaded)
         if run.on_extraction is not None:
             run = replace(run, on_extraction=normalize_format(run.on_extraction))
         # Only the names that are not plain feature names: models such as "siglip", and the user's own models.
         feature_by_name = {name: feature for name, (feature, _) in selections.items() if name != feature}
-        given = set(settings)
-        if run.recipe is not None:
-            given.add("interpolation")  # a recipe includes its resize filter, even if that is the default
-        for name, extractor in loaded.items():
-            given.update(f"{name}.{setting}" for setting in extractor.arguments.given_settings)
+        given_origins = dict.fromkeys(given, Origin.USER) | address_settings(selections, origins or {})
+        by_key = {key: given_origins[key] if key in given else Origin.RECIPE for key in settings}
         request = cls(
             settings_by_name,
             run,
             videos,
             recipe,
             feature_by_name=feature_by_name,
-            given_settings=frozenset(given),
+            origins=_collect_origins(by_key, recipe, selections, loaded),
             loaded=loaded,
         )
         request._check_distinct_models()
-        return request.with_override_layer(overrides)
-
-    def with_override_layer(self, settings: Mapping[str, Any]) -> Request:
-        """Note which settings the user has given on top of a recipe or a config."""
-        names = set(settings)
-        for owner, value in settings.items():
-            if isinstance(value, Mapping):
-                names.update(f"{owner}.{name}" for name in value)
-        return replace(self, override_layers=(*self.override_layers, frozenset(names)))
-
-    @property
-    def origins(self) -> SettingOrigins:
-        recipe_keys = () if self.recipe is None else self.recipe.settings
-        return SettingOrigins(
-            self.given_settings, frozenset(recipe_keys), self.clone_settings, self.is_reference_syntax
-        )
+        return request
 
     def get_feature(self, name: str) -> FeatureRef:
         return self.feature_by_name.get(name, name)
@@ -234,20 +196,20 @@ class Request:
         """Build the extractors, which still need `load_on`. A temporary model may run to find its output shapes."""
         from ..extraction.extractor import collect_findings  # keeps --help fast
         from ..extraction.probing.probe import probe_options
-        from ..models.loading import build_run_extractors, select_given
+        from ..models.loading import build_run_extractors
 
         run = self.run
         # `self.loaded` has the extractors that the user passed from `load`. Reuse their probe results and their models.
         known_findings = collect_findings([loaded.extractor for loaded in self.loaded.values()])
         with probe_options(known=known_findings, only_plans=is_dry_run or run.engine == "ray"):
             extractors = build_run_extractors(
-                self.features, run, self.feature_by_name, self.given_settings, is_dry_run=is_dry_run
+                self.features, run, self.feature_by_name, self.origins, is_dry_run=is_dry_run
             )
         for extractor in extractors:
             if extractor.name in self.loaded:
                 self.loaded[extractor.name].lend_models(extractor)
             else:
-                given = select_given(self.given_settings, extractor.name)
+                given = self.origins.list_given(extractor.name)
                 family(self.get_feature(extractor.name)).check_settings(self.features[extractor.name], given)
         return extractors
 
@@ -276,27 +238,50 @@ class Request:
             check_any_exists(self.videos, self.list_file)
 
 
-def _apply_recipe(
-    recipe: Recipe, selections: Mapping[str, Selection], settings: Mapping[str, Any], *, only_to_run: bool
-) -> dict[str, Any]:
-    """Return the recipe's settings, overridden by the given ones.
+def _collect_origins(
+    by_key: Mapping[str, Origin],
+    recipe: Recipe | None,
+    selections: Mapping[str, Selection],
+    loaded: Mapping[str, LoadedExtractor],
+) -> SettingOrigins:
+    """Complete the origins of the merged settings with what the recipe implies, and with those of loaded extractors."""
+    by_key = dict(by_key)
+    for name, extractor in loaded.items():
+        by_key |= {f"{name}.{setting}": origin for setting, origin in extractor.arguments.origins.by_key.items()}
+    if recipe is None:
+        return SettingOrigins(by_key)
+    by_key.setdefault("interpolation", Origin.RECIPE)  # a recipe includes its resize filter, even the default one
+    return SettingOrigins(by_key, recipe_keys=tuple(address_settings(selections, recipe.settings)))
 
-    With `only_to_run`, only the recipe's run settings are used, and its feature settings are ignored.
-    """
+
+def _select_recipe_settings(
+    recipe: Recipe,
+    source: str | PathLike[str],
+    selections: Mapping[str, Selection],
+    loaded: Mapping[str, LoadedExtractor],
+) -> dict[str, Any]:
+    """Return the recipe's settings that apply to this run. `source` is the recipe's name or path."""
     features = {}  # by the name that the recipe uses
     for name, selection in selections.items():
         key = name if name in recipe.features else str(selection.feature)
         features[key] = selection.feature
     recipe_settings = recipe.settings_for(list(features))
-    if only_to_run:
+    # If `load` has already applied the recipe, applying it again would undo the keywords given to `load`.
+    if all(name in loaded and loaded[name].arguments.recipe == to_absolute_recipe(source) for name in selections):
         recipe_settings = {name: value for name, value in recipe_settings.items() if name in RUN_SETTING_NAMES}
     valid_names = {name: get_setting_names(family(feature).Settings) for name, feature in features.items()}
     for key in recipe_settings:
-        check_setting_name(key, valid_names, f"recipe {settings['recipe']}", see=format_config_command(selections))
+        check_setting_name(key, valid_names, f"recipe {source}", see=format_config_command(selections))
     _check_no_private_setting(recipe, recipe_settings, features)
-    settings = resolve_settings(selections, settings, recipe_settings)
+    return recipe_settings
+
+
+def _apply_recipe(
+    recipe_settings: Mapping[str, Any], selections: Mapping[str, Selection], settings: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return the recipe's settings, overridden by the given ones."""
     prefixes = [*names(), *selections]
-    settings_classes = [family(feature).Settings for feature in features.values()]
+    settings_classes = [family(selection.feature).Settings for selection in selections.values()]
     recipe_settings = _drop_replaced(recipe_settings, settings, prefixes, settings_classes)
     return merge_settings(recipe_settings, settings, prefixes)
 

@@ -12,8 +12,8 @@ from ..outputs.base import Sink, SinkResult
 from ..outputs.kind_marker import KindMarker, create_markers
 from ..outputs.provenance import Provenance
 from ..settings import RunSettings
+from ..settings.origins import SettingOrigins
 from ..storage.atomic_write import remove_stale_temporaries
-from .request import SettingOrigins
 from .resume.known_videos import KnownVideos
 
 

@@ -11,7 +11,7 @@ from ..extraction import ExtractorCore
 from ..media.video_spec import Video
 from ..models._library_folders import FOLDER_PREFIX
 from ..models.custom.base import CustomFeature
-from ..models.loading import select_given, with_absolute_paths
+from ..models.loading import with_absolute_paths
 from ..outputs.run_log import RunMetadata
 from ..settings import FeatureSettings
 from ..settings.config_files import ConfigSnapshot
@@ -83,7 +83,7 @@ def _list_open_settings(request: Request, extractor: ExtractorCore) -> list[str]
     if extractor.convolves_in_tf32:
         names += ["precision", "tf32"]
     if settings.weights:
-        given = select_given(request.given_settings, extractor.name)
+        given = request.origins.list_given(extractor.name)
         names += [name for name in settings.checkpoint_defaults if name not in given]
     return names
 

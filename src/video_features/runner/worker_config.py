@@ -25,9 +25,9 @@ from ..runtimes.conversion_status import disable_openvino
 from ..runtimes.devices import LARGEST_DEFAULT_BATCH
 from ..runtimes.thread_pools import set_num_cores
 from ..settings import FeatureSettings, RunSettings
+from ..settings.origins import SettingOrigins
 from ..settings.vision_language_settings import count_requests
 from ..weights import LocalWeights
-from .request import SettingOrigins
 from .resume.update_decision import UpdateDecider
 from .run_context import RunContext
 from .video_processor import VideoProcessor
@@ -51,7 +51,7 @@ class WorkerConfig:
         tracked: The parent process's `ExtractorCore.tracked` for each user-defined model. It tells workers which other
             versions of the model's code count as the same model.
         has_conversion_failed: Whether a conversion to OpenVINO has killed a worker, so that workers must use PyTorch.
-        origins: See `Request.origins`.
+        origins: Who has set each setting.
         run_folder: A temporary folder that the workers on this machine share, if the run uses a model's server.
         served_models: By extractor name, the model that a server's replies must name.
         loaded_tensors: By extractor name, the weights that a `VideoModel` must load. See `Provenance`.
@@ -104,7 +104,7 @@ class WorkerConfig:
     def build(self, device: str | None = None) -> list[ExtractorCore]:
         """Build the extractors, which still need `load_on`. Test passes use `device`, or the run's first device."""
         settings = {name: self._unpack_settings(name) for name in self.by_feature}
-        extractors = build_run_extractors(settings, self.run, self.feature_by_name, self.origins.given, device=device)
+        extractors = build_run_extractors(settings, self.run, self.feature_by_name, self.origins, device=device)
         # For a user's model, restore the run's decision on which other versions of its code count as the same model.
         for extractor in extractors:
             if extractor.tracked is not None and extractor.name in self.tracked:

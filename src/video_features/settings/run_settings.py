@@ -271,3 +271,6 @@ class RunSettings:
         if match is not None and 1 <= int(match[1]) <= int(match[2]):
             return int(match[1]) - 1, int(match[2])
         raise SettingsError(Message("{shard} must be one of 1/n to n/n, such as 1/4, got {}", short_repr(self.shard)))
+
+
+RUN_SETTING_NAMES = {field.name for field in dataclasses.fields(RunSettings)}

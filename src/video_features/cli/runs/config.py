@@ -35,6 +35,7 @@ from ...settings.config_files import (
     resolve_run_aliases,
     split_setting_name,
 )
+from ...settings.origins import Origin
 from ...settings.parsing import coerce, get_setting_names, list_item_to_str, parse_list
 from ...settings.recipes import find_recipe
 from ...settings.reference_config import MODEL_KEYS, get_reference_inputs, list_gpus
@@ -106,6 +107,7 @@ class ParsedConfig:
         settings: Raw values, keyed by `name` or `feature.name`.
         written_keys: The keys as the user spelled them, for error messages.
         warnings: Messages about keys of the reference tool that do not apply to these features.
+        origins: The keys of `settings` whose values do not come from a config file, and their origins.
     """
 
     features: Sequence[str] = ()
@@ -115,6 +117,7 @@ class ParsedConfig:
     warnings: tuple[str, ...] = ()
     is_reference_syntax: bool = False
     written_keys: tuple[str, ...] = field(default=(), compare=False)
+    origins: dict[str, Origin] = field(default_factory=dict, compare=False)
 
     def with_overrides(
         self,
@@ -141,7 +144,10 @@ class ParsedConfig:
                 merged.pop("device", None)
             elif "device" not in settings and merged.get("device") is not None and merged.get("engine") != "ray":
                 merged["device"] = str(choose_available_device(str(merged["device"])))
-        return ParsedConfig(self.features, paths, list_files, merged, is_reference_syntax=self.is_reference_syntax)
+        origins = self.origins | dict.fromkeys(settings, Origin.USER)
+        return ParsedConfig(
+            self.features, paths, list_files, merged, is_reference_syntax=self.is_reference_syntax, origins=origins
+        )
 
     def to_request(self, features: Sequence[FeatureRef], defaults: Mapping[str, Any]) -> Request:
         """Validate the settings and build the request. Its videos are `paths`, then the entries of the list files."""
@@ -154,7 +160,9 @@ class ParsedConfig:
         precut = coerce("precut", settings.pop("precut", None), bool | None)
         if precut is not None and not self.list_files:
             raise SettingsError(Message("{precut} needs {file_with_video_paths}", file_with_video_paths="FILE"))
-        request = Request.from_settings(features, settings, self.paths)
+        origins = dict.fromkeys(settings, Origin.COMMAND)
+        origins |= {key: self.origins.get(key, Origin.CONFIG) for key in self.settings}
+        request = Request.from_settings(features, settings, self.paths, origins=origins)
         request = replace(request, has_reference_inputs=self.is_reference_syntax)
         _warn_if_defaults_override_recipe(request, {key: defaults[key] for key in defaults.keys() - self.settings})
         request, column_map = request.share_column_map(len(self.list_files))

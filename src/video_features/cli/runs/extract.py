@@ -370,7 +370,6 @@ def _run_extract(
         settings = lookup.resolve_settings(selections, settings, parsed.settings)
         with _keep_spelling_of(config_keys, parsed.written_keys):
             request = parsed.with_overrides(settings, paths, list_files, names).to_request(features, CLI_DEFAULTS)
-        request = request.with_override_layer(settings)
         if not request.videos and not request.run.retry_failed:
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")
         if dry_run:

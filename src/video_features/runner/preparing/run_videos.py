@@ -238,7 +238,7 @@ def iter_named_tasks(
     if known is None:
         return iter_task_groups(videos, request.run, folders=folders)
     is_list = request.list_file is not None or request.is_from_data_frame
-    may_qualify = not request.is_reference_syntax
+    may_qualify = not request.origins.is_reference_syntax
     names = OutputNames(known, request.run, folders, videos, is_list=is_list, may_qualify=may_qualify, warns=warns)
     return iter_task_groups(videos, request.run, names.choose_name, folders)
 

@@ -38,7 +38,9 @@ def infer_reference_provenance(settings: SettingsCheck, extractor: ExtractorCore
     provenance = settings.provenance
     feature = extractor.feature if provenance.code is None else None
     # With a newer OpenCV than it pins, the reference tool follows color tags. Only the user knows that.
-    given = {"colours"}.intersection(settings.requested.given if settings.requested else ())
+    given = set[str]()
+    if settings.requested is not None:
+        given = {"colours"} & settings.requested.origins.list_given(extractor.name)
     inputs = AS_STORED_VALUES | get_reference_inputs(feature, type(extractor.settings), given)
     saved = {name: inputs.get(name, value) for name, value in provenance.settings.items()}
     return replace(provenance, settings=saved)

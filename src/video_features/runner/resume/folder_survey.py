@@ -222,7 +222,7 @@ class FolderSurvey:
         if not mismatches or None in mismatches:
             return None
         hints: list[AnyHint] = [CONFLICT_HINTS]
-        if model.settings.requested is not None and model.settings.requested.from_clone:
+        if model.settings.uses_clone:
             hints.append(IGNORE_CLONE_HINT)
         return Message("has no metadata, and does not match ({})", mismatches[0], hints=hints)
 

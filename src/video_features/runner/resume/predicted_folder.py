@@ -20,10 +20,10 @@ from ...outputs.readers.index import OutputIndex
 from ...outputs.sink_factory import DEFAULT_FORMAT, create_sink
 from ...results import Features
 from ...settings import RunSettings
+from ...settings.origins import SettingOrigins
 from ...settings.parsing import get_model_name
 from ...storage import open_storage
 from ...storage.paths.locations import Location
-from ..request import SettingOrigins
 from ..run_context import RunContext
 from .known_videos import KnownVideos, list_permitted_outputs
 from .update_decision import Action, Decision, UpdateDecider, Verb

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Container, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import fields
 from typing import Any, NamedTuple
 
@@ -13,6 +13,7 @@ from ...outputs.comparison.differences import Difference
 from ...outputs.comparison.explain import is_implied_by_as_stored, list_changed_settings
 from ...outputs.provenance import Provenance
 from ...settings import FeatureSettings
+from ...settings.origins import Origin, SettingOrigins
 from ...settings.player_defaults import AS_STORED_VALUES, DECODING_CORRECTIONS
 from ...settings.shared import is_shared
 
@@ -20,39 +21,36 @@ from ...settings.shared import is_shared
 FRAME_CHOOSING_SETTINGS = ("extraction_fps", "extraction_total", "steps", "window")
 
 
-class RequestedSettings(NamedTuple):
-    """The settings that the user asked for.
+class RequestedExtractor(NamedTuple):
+    """One extractor as the command describes it.
 
     Attributes:
+        settings: The values before the model has resolved them.
         prefix: "clip." in a run of several features, and otherwise "".
-        given: Maps each setting that the user, a config or the recipe has set to its key, such as `clip.batch_size`.
-            The values of other settings may have been filled in.
-        from_recipe: The settings that the recipe has for this feature.
-        from_clone: The settings that come from the config in a clone of v-iashin/video_features.
     """
 
+    name: str
     settings: FeatureSettings
     prefix: str
-    given: Mapping[str, str]
-    from_recipe: Container[str]
-    from_clone: frozenset[str] = frozenset()
+    origins: SettingOrigins
 
 
 class ResumeOptions(NamedTuple):
     """How to change a command for one extractor. The names in `to_set` lack the extractor's prefix."""
 
-    requested: RequestedSettings
+    requested: RequestedExtractor
     to_set: list[Setting]
     to_remove: list[Setting]
 
 
 def find_resume_options(
-    differences: Sequence[Difference], stored: Provenance, current: Provenance, requested: RequestedSettings
+    differences: Sequence[Difference], stored: Provenance, current: Provenance, requested: RequestedExtractor
 ) -> ResumeOptions | None:
     """Return what removes these differences of a run from saved outputs, or None if that is unknown, as for weights."""
     feature, new = stored.feature, current.requested_settings
     old = stored.requested_settings | {difference.name: difference.first for difference in differences}
     declared = {field.name: field for field in fields(requested.settings)}
+    origins = requested.origins
     options = ResumeOptions(requested, [], [])
     for key in _list_keys_to_restore(differences, requested.settings):
         value = old.get(key)
@@ -69,15 +67,17 @@ def find_resume_options(
             value = UNSET_PIXEL_SETTINGS.get(feature, {}).get(key)
         if isinstance(value, list):
             value = tuple(value)
-        is_given = key in requested.given and getattr(requested.settings, key) != field.default
+        origin = origins.get(requested.name, key)
+        is_given = origin is not Origin.DEFAULT and getattr(requested.settings, key) != field.default
         if is_implied and is_implied_by_as_stored(new, key):
             is_given = False  # or it has the same value in any case
-        if value != field.default or key in requested.from_clone:
+        if value != field.default or origin is Origin.CLONE:
             options.to_set.append(Setting(key, _spell_value(value)))
-        elif is_given and key in requested.from_recipe:
+        elif is_given and origins.is_in_recipe(requested.name, key):
             return None  # removing an option would leave the recipe's value
         elif is_given:
-            options.to_remove.append(Setting(requested.given[key]))
+            prefix = requested.prefix if origins.has_prefix(requested.name, key) else ""
+            options.to_remove.append(Setting(prefix + key))
     return options
 
 
@@ -99,7 +99,7 @@ def find_way_to_resume(all_options: Sequence[ResumeOptions], others: Collection[
         for setting in options.to_set:
             unchanged = [one.requested.settings for one in all_options if setting not in one.to_set]
             suits_all = all(getattr(one, setting.name, setting.value) == setting.value for one in (*unchanged, *others))
-            has_own_option = "." in options.requested.given.get(setting.name, "")
+            has_own_option = options.requested.origins.has_prefix(options.requested.name, setting.name)
             prefix = "" if suits_all and not has_own_option else options.requested.prefix
             to_set.append(Setting(prefix + setting.name, setting.value))
     to_remove = [setting for options in all_options for setting in options.to_remove]

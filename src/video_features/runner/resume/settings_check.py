@@ -15,7 +15,7 @@ from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...outputs.verdict_log import VerdictLog
 from ...settings.shared import Effect, is_shadowed
-from .resume_options import RequestedSettings, ResumeOptions, find_resume_options, find_way_to_resume
+from .resume_options import RequestedExtractor, ResumeOptions, find_resume_options, find_way_to_resume
 
 
 class SettingsCheck:
@@ -29,7 +29,7 @@ class SettingsCheck:
         self,
         provenance: Provenance,
         verdicts: VerdictLog,
-        requested: RequestedSettings | None = None,
+        requested: RequestedExtractor | None = None,
         policy: Policy = REUSE,
     ) -> None:
         self.provenance = provenance
@@ -44,6 +44,10 @@ class SettingsCheck:
     @cached_property
     def model_folder(self) -> str:
         return get_model_folder(self.provenance)
+
+    @property
+    def uses_clone(self) -> bool:
+        return self.requested is not None and self.requested.origins.uses_clone
 
     def accepts(self, entry: CatalogEntry) -> bool:
         """Return True if an output is known to match. No file is opened, so False may only mean that it is unknown."""
@@ -68,8 +72,9 @@ class SettingsCheck:
     def explain(self, conflict: Conflict, stored: OutputMetadata) -> Message:
         # Whether the corrections matter too is unknown if anything else differs.
         differences = [difference for difference in conflict.differences if not difference.is_correction]
-        from_clone = self.requested is not None and bool(self.requested.from_clone)
-        message = explain_conflict(differences or conflict.differences, stored, self.provenance, from_clone=from_clone)
+        message = explain_conflict(
+            differences or conflict.differences, stored, self.provenance, from_clone=self.uses_clone
+        )
         if differences:
             return message
         effect = "that changes this video" if conflict.is_proven else "its video cannot be opened to check the effect"

@@ -19,7 +19,7 @@ class UnverifiedOutputsNotice:
     def __init__(self, context: RunContext, recipe: Recipe | None) -> None:
         self._pending = {extractor.name: extractor for extractor in context.extractors}
         self._recipe = recipe
-        self._has_given_colors = any(key.rpartition(".")[2] == "colours" for key in context.origins.given)
+        self._has_given_colors = context.origins.is_given_to_any("colours")
 
     def add(self, decision: Decision) -> None:
         for name, action in decision.actions.items():

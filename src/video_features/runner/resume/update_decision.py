@@ -88,7 +88,7 @@ from .conflicts import (
     find_displaced_video,
 )
 from .known_videos import KnownVideos
-from .resume_options import RequestedSettings
+from .resume_options import RequestedExtractor
 from .settings_check import SettingsCheck
 from .unchanged_outputs import ALREADY_EXTRACTED, UnchangedOutputs
 
@@ -269,21 +269,10 @@ class UpdateDecider:
         action = replace(action, reason="overwriting: its output has other values", match=match)
         return _with_known_paths(action, saved, source.path, task.name)
 
-    def _get_requested(self, extractor: ExtractorCore) -> RequestedSettings:
+    def _get_requested(self, extractor: ExtractorCore) -> RequestedExtractor:
         prefix = f"{extractor.name}." if len(self.context.extractors) > 1 else ""
-        origins = self.context.origins
-        given = {name: name for name in origins.given}
-        for key in origins.given:
-            owner, _, name = key.rpartition(".")
-            if owner == extractor.name:
-                given[name] = prefix + name
-        from_recipe = set()
-        for key in origins.from_recipe:
-            owner, _, name = key.rpartition(".")
-            if owner in ("", extractor.name, extractor.feature):
-                from_recipe.add(name)
         settings = extractor.requested_settings or extractor.settings
-        return RequestedSettings(settings, prefix, given, from_recipe, origins.from_clone)
+        return RequestedExtractor(extractor.name, settings, prefix, self.context.origins)
 
     def avoid_taken_name(self, decision: Decision) -> Decision:
         """The second step of `decide`: use the name that a video already has, and none that is another video's."""
@@ -606,7 +595,7 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, setting
     files = tuple(arrays.output.files)
     cause = f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}"
     hints: list[AnyHint] = ["they are kept", CONFLICT_HINTS, "to extract only this video again, delete its files"]
-    if settings.requested is not None and settings.requested.from_clone:
+    if settings.uses_clone:
         hints.append(IGNORE_CLONE_HINT)
     error: VideoFeaturesError = OutputError(cause, hints=hints)
     mismatch = None
