@@ -34,7 +34,7 @@ from .inputs.tables.table_readers import read_limited_text
 from .media.video_spec import Video
 from .messages import Message
 from .models import registry
-from .models.extractor import Extractor, load_core
+from .models.extractor import Extractor, get_load_arguments, load_core
 from .outputs.edited_files import can_open
 from .outputs.file_names import OutputPaths
 from .outputs.formats import Format, check_format, numpy, pickle
@@ -207,7 +207,7 @@ class BaseExtractor:
             keys = [output.key for output in list_outputs(core.streams)]
             self.output_feat_keys = [*keys, *self._timing_keys]
             assert core.device is not None
-            hint = describe_idle_tensor_cores(core, core.device, settings)
+            hint = describe_idle_tensor_cores(core, core.device, get_load_arguments(self._extractor).origins)
             if hint is not None:
                 log_once(hint)  # as a warning, because these programs do not set up logging
         return self.name2module
