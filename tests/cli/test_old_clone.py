@@ -101,6 +101,13 @@ def test_named_config_warns_that_the_reference_would_reduce_its_step(caplog):
     assert_warnings(get_warnings(caplog), "skips 54 of every 64 frames")
 
 
+@pytest.mark.parametrize(("feature", "warnings"), [("r21d", ["skips 2 of every 12 frames"]), ("i3d", [])])
+def test_shorter_clips_warn_about_a_clones_stride_unless_it_is_reduced(feature, warnings, caplog):
+    make_clone(feature, step_size=12)
+    check_line(f"feature_type={feature} video_paths=a.mp4 dry_run=true stack_size=10")
+    assert_warnings(get_warnings(caplog), *warnings)
+
+
 def test_first_outputs_get_a_note_and_a_conflict_names_the_config(small_r21d):
     command = f"feature_type=r21d {SAVE} weights={small_r21d.as_posix()}"
     assert "*_r21d.npy" in check_line(command)
