@@ -295,7 +295,7 @@ FAULTS = [
     ),
     Fault(
         "flow has x and y swapped",
-        "models/raft/__init__.py",
+        "models/raft/padding.py",
         "return flow[:, :, top : top + height, left : left + width]",
         "return flow[:, ::-1, top : top + height, left : left + width]",
         "models/test_flow.py -k raft_matches_torchvision",

@@ -74,8 +74,8 @@ def run_i3d(weights: Path, video: str) -> Iterator[Tensor]:
 
 
 def run_raft(weights: Path, video: str) -> Iterator[Tensor]:
-    from video_features.models.raft import compute_padding
     from video_features.models.raft.modeling_raft import to_princeton_name
+    from video_features.models.raft.padding import compute_padding
 
     model = load_weights(models.optical_flow.raft_large(), weights, to_princeton_name)
     for pair in read_clips(video, 2, 1):
@@ -84,8 +84,8 @@ def run_raft(weights: Path, video: str) -> Iterator[Tensor]:
 
 
 def run_pwc(weights: Path, video: str) -> Iterator[Tensor]:
-    from video_features.models.pwc import rescale_to_frame
     from video_features.models.pwc.modeling_pwc import PwcNet
+    from video_features.models.pwc.rescaling import rescale_to_frame
 
     model = load_weights(PwcNet(align_corners=True), weights)
     for first, second in read_clips(video, 2, 1):

@@ -45,7 +45,7 @@ def error(actual: npt.NDArray[Any], expected: npt.NDArray[Any]) -> float:
 def test_tensors_are_named_and_shaped_as_in_the_published_files(name: str) -> None:
     size = name.removesuffix(videomae_v2.SSV2)
     with init_on_meta():
-        model = modeling.VideoTransformer(frames=16, **modeling.SIZES[size])
+        model = modeling.VideoTransformer(frames=16, side=224, **modeling.SIZES[size])
     published = json.loads((synthetic_weights.GOLDEN / "videomae_v2_keys.json").read_text())[size]
     assert {key: list(tensor.shape) for key, tensor in model.state_dict().items()} == published
     extractor = videomae_v2.VideoMaeV2.build(videomae_v2.Settings(model_name=name), predict=False)

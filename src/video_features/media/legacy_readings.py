@@ -23,8 +23,8 @@ from .formats.numbered_images import NumberedImageFolder
 from .formats.stills import ImageFolder, Stills, read_color_tags
 from .parsers.tiff_pages import is_tiff, is_white_zero
 from .rendering.alpha import find_matte
+from .rendering.color_tags import DCI_P3
 from .rendering.render_plan import get_pixel_aspect
-from .rendering.renderer import DCI_P3
 from .source import MediaSource, ReadOptions, iter_samples
 from .video.video_track import VideoFileTrack
 

@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from av.video.frame import VideoFrame
     from torch import Tensor
 
+    from .rendering.color_tags import ColorTags
     from .rendering.narrow_band import ValueBand
-    from .rendering.renderer import ColorTags
 
 log = logging.getLogger(__name__)
 

@@ -14,6 +14,7 @@ import numpy.typing as npt
 from ..model_info.feature_traits import get_traits
 
 QUALITY = "quality"  # the feature name, and the key of its only array
+STEPS_PER_SECOND = 5  # the time steps of `quality`
 SILENCE_LUFS = -70.0  # the absolute gate of ITU-R BS.1770, and the lowest loudness that is saved
 # In the order of the saved columns.
 MEASURE_UNITS = {

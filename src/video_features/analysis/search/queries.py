@@ -38,7 +38,8 @@ from ...media import RGB, iter_samples, open_source
 from ...media.checks.image_header import ImageTooLargeError, open_image_header
 from ...media.checks.low_bit_depth import check_peaks
 from ...media.formats.stills import render_image
-from ...media.rendering.renderer import ColorTags, Renderer
+from ...media.rendering.color_tags import ColorTags
+from ...media.rendering.renderer import Renderer
 from ...media.source import ReadOptions, SourceWarnings
 from ...media.sources.source_paths import source_exists
 from ...media.video_spec import Video

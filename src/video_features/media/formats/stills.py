@@ -33,8 +33,9 @@ from ..checks.low_bit_depth import check_peaks
 from ..checks.placeholders import describe_pointer_file
 from ..identification.identity import Identity, get_stem
 from ..parsers.tiff_pages import is_multipage_tiff, is_white_zero
+from ..rendering.color_tags import ColorTags
 from ..rendering.narrow_band import MAX_NARROW_LEVELS, FfmpegInput
-from ..rendering.renderer import ColorTags, Renderer
+from ..rendering.renderer import Renderer
 from ..source import (
     DEFAULT_READ_OPTIONS,
     RGB,

@@ -16,11 +16,11 @@ from ..checks.unsupported_colors import IPT_PROFILES_BY_CODEC, refuse_dolby_visi
 from ..containers.container import Container
 from ..containers.ffmpeg_calls import ratio_to_fraction
 from ..source import ReadOptions
+from .color_tags import ColorTags
 from .container_crop import NO_MARGINS, Margins, find_container_crop
 from .frame_filters import FieldOrder, measure_pixel_aspect
 from .frame_shapes import PixelShape, correct_field, correct_stereo_view
 from .gpu_frames import CUDA_FORMAT, frame_to_cpu
-from .renderer import ColorTags
 from .scaler_tags import UNSPECIFIED, has_chroma
 from .side_data import UPRIGHT, DisplayLayout, Orientation, has_ipt_colors, read_display_layout
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import cache
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -21,6 +21,18 @@ from PIL import Image, ImageColor
 from ...messages import Hint, Message
 from ..checks.low_bit_depth import is_low_bit_depth
 from ..source import RGB, ReadOptions, SourceWarnings
+from .color_tags import (
+    BT709,
+    BT2020,
+    DCI_P3,
+    DISPLAY_P3,
+    HDR_TRANSFERS,
+    PQ,
+    SDR_GAMMA,
+    SDR_GAMMAS,
+    SRGB,
+    ColorTags,
+)
 from .narrow_band import ColorModel, FfmpegInput, ValueBand
 
 MIN_OPAQUE_ALPHA = 250  # of 255; lossy codecs do not preserve full opacity exactly
@@ -28,44 +40,21 @@ MIDDLE_GRAY = 128, 128, 128  # both black and white drawings show on it
 
 Floats = npt.NDArray[np.float32]
 
-PQ, HLG = 16, 18  # transfer characteristics in ITU-T H.273
-HDR_TRANSFERS = (PQ, HLG)
 # The peak luminance that tone mapping assumes. The file's HDR metadata is ignored, so that identical frames give
 # identical features, even if remuxing or cutting has changed the metadata.
 PEAK_NITS = 1000
 # The luminance that is normalized to 1: ITU-R BT.2408's reference white for mobius, and FFmpeg's default for hable.
 WHITE_NITS = {"mobius": 203, "hable": 100}
 MOBIUS_KNEE = 0.3  # darker values are unchanged
-SDR_GAMMA = 2.4  # ITU-R BT.1886
 STRIP_ROWS = 32  # pixel rows that are tone-mapped at once, so that they fit in the CPU cache
 # Linear RGB to BT.709, by color primaries in ITU-T H.273.
-BT709, BT2020, DCI_P3, DISPLAY_P3 = 1, 9, 11, 12
 TO_BT709 = {
     BT709: np.eye(3),
     BT2020: [[1.660491, -0.587641, -0.072850], [-0.124550, 1.132900, -0.008349], [-0.018151, -0.100579, 1.118730]],
     DCI_P3: [[1.157516, -0.154962, -0.002554], [-0.041500, 1.045568, -0.004068], [-0.018050, -0.078578, 1.096628]],
     DISPLAY_P3: [[1.224940, -0.224940, 0], [-0.042057, 1.042057, 0], [-0.019638, -0.078636, 1.098274]],
 }
-WIDE_PRIMARIES = (BT2020, DCI_P3, DISPLAY_P3)  # those of SD video are so close to BT.709 that players ignore them
-# The display's gamma by transfer characteristics, except for sRGB. Logarithmic curves are left to a colorist.
-SDR_GAMMAS = {**dict.fromkeys((1, 2, 6, 7, 14, 15), SDR_GAMMA), 4: 2.2, 5: 2.8, 8: 1.0, 17: 2.6}
-SRGB = 13
 GAMMA_TABLE_SIZE = 1 << 16
-
-
-class ColorTags(NamedTuple):
-    """Color primaries and transfer characteristics as numbered in ITU-T H.273, where 2 is unspecified."""
-
-    primaries: int = 2
-    transfer: int = 2
-
-    @property
-    def is_hdr(self) -> bool:
-        return self.transfer in HDR_TRANSFERS
-
-    @property
-    def is_wide_sdr(self) -> bool:
-        return self.primaries in WIDE_PRIMARIES and (self.transfer in SDR_GAMMAS or self.transfer == SRGB)
 
 
 class Renderer:

@@ -15,7 +15,7 @@ from torch.nn.functional import grid_sample, interpolate, leaky_relu, pad
 
 from ...weights import load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
-from . import FLOW_SCALE, round_up_side
+from .rescaling import FLOW_SCALE, round_up_side
 
 SEARCH_RADIUS = 4  # the largest shift that the correlation tries, in pixels of a pyramid level's feature map
 NEIGHBORS = (2 * SEARCH_RADIUS + 1) ** 2

@@ -23,7 +23,7 @@ from ...extraction import ExtractorCore, ModelCard, Paper
 from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
-from ...results.quality_measures import MEASURE_UNITS, QUALITY
+from ...results.quality_measures import MEASURE_UNITS, QUALITY, STEPS_PER_SECOND
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import VisualSettings, setting
 from ...settings.feature_settings import check_stream_selector
@@ -48,7 +48,6 @@ CARD = ModelCard(
 )
 # Saved with the outputs. Increment it when a measure changes, so that old and new values are never mixed.
 MEASURES_VERSION = "2"
-STEPS_PER_SECOND = 5
 
 
 @dataclass(frozen=True, kw_only=True)

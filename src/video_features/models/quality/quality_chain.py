@@ -20,10 +20,9 @@ from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...media import AudioChunk, AudioTrack, Frame, FrameTrack, Track
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
-from ...results.quality_measures import MEASURE_UNITS
+from ...results.quality_measures import MEASURE_UNITS, STEPS_PER_SECOND
 from ...runtimes.thread_pools import get_thread_pools, single_threaded_opencv
 from ...settings import VisualSettings
-from . import STEPS_PER_SECOND
 from .gray_frames import ActiveImage, Appearance, measure_appearance, to_active_image
 from .loudness import LoudnessMeter
 from .motion import Change, measure_change

@@ -15,15 +15,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
 
-import numpy as np
-import numpy.typing as npt
-
 from ...errors import MediaError
 from ...extraction import ImageTransform, ModelCard, Paper, StreamFields, Training
 from ...messages import Hint, Message
 from ...settings import Bounds, setting
 from ...weights import Weights, sha256_prefix_from_url
 from .._flow import FLOW_DESCRIPTION, FlowModel, FlowSettings
+from .padding import STRIDE, crop_padding
 
 if TYPE_CHECKING:
     from torch import nn
@@ -65,7 +63,6 @@ TRAINED_ON = {
     "things": "FlyingChairs, FlyingThings3D",
     "raft_small": "FlyingChairs, FlyingThings3D",
 }
-STRIDE = 8  # of RAFT's feature maps, in pixels of the frame
 # The smallest padded side for which the coarsest correlation map is 2×2. With only one row or column in that map,
 # bilinear sampling would give NaN.
 MIN_PADDED_SIDE = 128
@@ -153,19 +150,3 @@ def estimate_volume_bytes(frame_shape: tuple[int, ...]) -> int:
     num_pixels = math.prod(math.ceil(side / STRIDE) for side in frame_shape[1:])
     finest_bytes = 4 * num_pixels**2
     return finest_bytes + finest_bytes // 3  # each further level of the pyramid is a quarter of the previous level
-
-
-def compute_padding(height: int, width: int) -> tuple[int, int, int, int]:
-    """Return the padding (left, right, top, bottom) that makes both sides multiples of 8.
-
-    If the padding of an axis is odd, the right or the bottom gets the extra pixel.
-    """
-    horizontal, vertical = -width % STRIDE, -height % STRIDE
-    return horizontal // 2, horizontal - horizontal // 2, vertical // 2, vertical - vertical // 2
-
-
-def crop_padding(flow: npt.NDArray[np.float32], frame_shape: tuple[int, ...]) -> npt.NDArray[np.float32]:
-    """Crop the model's output, whose sides are multiples of 8, to the size of the frame (3, H, W)."""
-    _, height, width = frame_shape
-    left, _, top, _ = compute_padding(height, width)
-    return flow[:, :, top : top + height, left : left + width]

@@ -25,7 +25,7 @@ from ...runtimes.pytorch import copy_to_host
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
 from ...weights.selection import has_component
-from . import STRIDE, compute_padding
+from .padding import STRIDE, compute_padding
 
 # Patterns of torchvision's names → the authors' names, replaced in this order. In torchvision's `convnormrelu`, layer 0
 # is a convolution and layer 1 is its norm.

@@ -21,7 +21,6 @@ from ...extraction.predictions.heads import WithHead
 from ...messages import Hint
 from ...weights import ModelVariants, load_state_dict_strict, read_checkpoint
 from ...weights.meta_init import build_without_init
-from . import SIDE
 
 FRAMES_PER_PATCH = 2
 CLASSES = 710
@@ -34,7 +33,7 @@ SIZES: dict[str, dict[str, int]] = {
 }
 
 
-def load(name: str, frames: int, path: Path, *, predict: bool = False, side: int = SIDE) -> nn.Module:
+def load(name: str, frames: int, path: Path, *, side: int, predict: bool = False) -> nn.Module:
     """Load the model for clips of `frames` frames of `side` pixels. The checkpoint determines the number of classes."""
     state = read_checkpoint(path)
     classes = state["head.bias"].numel() if "head.bias" in state else CLASSES
@@ -63,13 +62,13 @@ class VideoTransformer(nn.Module):
         self,
         *,
         frames: int,
+        side: int,
         patch: int,
         width: int,
         depth: int,
         heads: int,
         hidden: int,
         classes: int = CLASSES,
-        side: int = SIDE,
     ) -> None:
         super().__init__()
         kernel = (FRAMES_PER_PATCH, patch, patch)
