@@ -33,6 +33,7 @@ from ..messages import Message
 from ..outputs.readers.videos.saved_videos import SavedVideo, split_path
 from ..outputs.readers.videos.video_names import Match, VideoNames, describe_file, list_stems
 from ..outputs.segments import SegmentRow, SegmentTable, is_missing, parse_cell
+from ..outputs.stored_texts import CONTENT_DIGEST_DIGITS, ContentDigest, ContentKind
 from ..results.vectors import SEGMENTING_FEATURES
 from ..settings.column_map import ColumnMap, parse_column_map
 from ..storage.atomic_write import short_hash
@@ -226,7 +227,8 @@ class SegmentFile:
                 self._names_by_stem[stem].add(name)
                 self._names_by_ending[_get_folder_name(name), stem].add(name)
         # Identify the table by a hash of its videos and time ranges, which does not depend on the file's name.
-        self.name = f"table {short_hash(str(sorted(video.location for video in videos)), 16)}"
+        digest = short_hash(str(sorted(video.location for video in videos)), CONTENT_DIGEST_DIGITS)
+        self.name = str(ContentDigest(ContentKind.TABLE, digest))
 
     def check_unambiguous(self, videos: Iterable[Video]) -> None:
         """Raise SettingsError if a video name in the table matches more than one of `videos`."""

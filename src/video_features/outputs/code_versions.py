@@ -22,6 +22,7 @@ from typing import Any
 from ..storage import Storage
 from ..storage.atomic_write import short_hash
 from .provenance import Provenance
+from .stored_texts import Configuration, WeightsName
 
 log = logging.getLogger(__name__)
 
@@ -35,7 +36,7 @@ def get_code_settings(provenance: Provenance) -> dict[str, Any]:
     settings = {"configuration": provenance.settings.get("configuration")}
     for key, weights in provenance.weights.items():
         if weights.file.endswith(".py"):
-            settings[f"weights of {key}"] = weights.sha256
+            settings[str(WeightsName(key))] = weights.sha256
     return settings
 
 
@@ -46,8 +47,9 @@ def list_versions(provenance: Provenance) -> set[str]:
     code = provenance.code
     if code is None:
         return versions
+    configuration = Configuration.parse(settings["configuration"], code.digest)
     for digest in filter(None, [code.digest, code.digest_without_paths, *code.aliases]):
-        equivalent = settings | {"configuration": settings["configuration"].replace(code.digest, digest)}
+        equivalent = settings | {"configuration": str(configuration.with_code(digest))}
         aliased = {name: code.weights_aliases.get(value, value) for name, value in equivalent.items()}
         versions |= {_hash_settings(equivalent), _hash_settings(aliased)}
     return versions
@@ -95,16 +97,16 @@ def agree_across_schemes(first: Provenance, second: Provenance) -> bool:
         return False
     if (one.tensors, one.checkpoints, one.time_steps) != (two.tensors, two.checkpoints, two.time_steps):
         return False
-    rest_one = str(first.settings.get("configuration")).replace(one.digest, "")
-    rest_two = str(second.settings.get("configuration")).replace(two.digest, "")
-    return rest_one == rest_two
+    first_configuration = Configuration.parse(first.settings.get("configuration"), one.digest)
+    second_configuration = Configuration.parse(second.settings.get("configuration"), two.digest)
+    return first_configuration.model == second_configuration.model
 
 
 def list_untracked_checkpoints(stored: Provenance, current: Provenance) -> list[str]:
     """Return the settings keys of checkpoints that the run records, but that an older release did not record."""
     if stored.code is not None:
         return []
-    return [f"weights of {key}" for key in current.weights if key.startswith(f"{current.feature}/")]
+    return [str(WeightsName(key)) for key in current.weights if key.startswith(f"{current.feature}/")]
 
 
 def list_equivalent_settings(first: Provenance, second: Provenance) -> list[str]:

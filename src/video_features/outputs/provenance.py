@@ -20,12 +20,14 @@ from .._utils.process import get_architecture
 from ..media import Identity, MediaSource, Track
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment, make_segment
+from ..results.selectors import ModelLabel
 from ..storage.atomic_write import short_hash
 from ..storage.paths.locations import absolute_path, is_absolute_anywhere
 from ..weights import LocalWeights
 from ..weights.copies import get_original_sha256, is_copy_source
 from .metadata_format import FORMAT_VERSION, IMPLIED_KEY, VERSION_KEY, get_former_defaults, upgrade_metadata
 from .model_signature import ModelSignature
+from .stored_texts import WeightsName
 
 JSON_TYPES = {"str": str, "int": int, "float": int | float, "list": list, "dict": dict, "None": type(None)}
 
@@ -196,7 +198,7 @@ class Provenance:
     @property
     def model_label(self) -> str:
         """The feature and its model: `clip ViT-B/32`."""
-        return f"{self.feature} {self.model_name}".rstrip()
+        return str(ModelLabel(self.feature, self.model_name))
 
     @property
     def requested_settings(self) -> dict[str, Any]:
@@ -231,7 +233,7 @@ class Provenance:
             if value is not None or "." not in name  # saved fingerprints lack the unset settings of a segmenter
         }
         hashes = {
-            key: self.counts_as.get(f"weights of {key}", weights.requested_sha256)
+            key: self.counts_as.get(str(WeightsName(key)), weights.requested_sha256)
             for key, weights in self.weights.items()
         }
         hashes = {key: sha256 for key, sha256 in hashes.items() if sha256 is not None}

@@ -50,12 +50,31 @@ KEY_FIELDS = ("path", "start_seconds", "end_seconds", "id")  # the items of `Vid
 VideoKey = tuple[Any, ...]
 
 
+class WorkerAddress(NamedTuple):
+    """A worker process. `Outcome.worker` holds its text: `HOST:PID`."""
+
+    host: str
+    pid: int
+
+    def __str__(self) -> str:
+        return f"{self.host}:{self.pid}"
+
+    @classmethod
+    def from_this_process(cls) -> WorkerAddress:
+        return cls(socket.gethostname(), os.getpid())
+
+    @classmethod
+    def parse(cls, worker: str) -> WorkerAddress | None:
+        host, _, pid = worker.rpartition(":")
+        return cls(host, int(pid)) if host else None
+
+
 def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str, Any]:
     """Return the line of `outcomes.jsonl` for an outcome."""
     key = dict(zip(KEY_FIELDS, video.recorded_key(), strict=True))
     if video.is_in_memory:
         key["path"] = None  # a later run cannot locate an in-memory array
-    host, _, process = outcome.worker.rpartition(":")  # "host:pid"; without a worker, this process is logged
+    worker = WorkerAddress.parse(outcome.worker) or WorkerAddress.from_this_process()
     reason = to_message(outcome.reason)
     entry = {"time": datetime.now(UTC).isoformat(timespec="milliseconds"), **outcome.as_json()}
     # Keep its hints and setting names, so that they can be rendered as CLI options or as Python arguments.
@@ -63,8 +82,8 @@ def outcome_to_log_entry(outcome: Outcome, video: Video, model: str) -> dict[str
         entry["reason_parts"] = reason.as_json()
     entry["model_name"] = model
     entry.update(key)
-    entry["host"] = host or socket.gethostname()
-    entry["process"] = int(process) if host else os.getpid()
+    entry["host"] = worker.host
+    entry["process"] = worker.pid
     return entry
 
 

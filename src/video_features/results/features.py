@@ -19,6 +19,7 @@ from .._utils.logs import log_and_ignore
 from ..errors import Fault, OutputError, SettingsError, short_repr
 from ..model_info.feature_traits import get_traits
 from ..storage.paths.locations import Location, display_location
+from ..storage.paths.memory_address import MemoryAddress
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
 from .quality_measures import get_measure_units, split_measures
@@ -215,7 +216,7 @@ class Features[Array = npt.NDArray[np.floating[Any]]]:
         """The video's output name: `a` for `a.mp4`, `folder/a` with `layout="mirror"`, or its id."""
         if self.output_name:
             return self.output_name
-        return "array" if self.source.startswith("array sha256:") else PurePath(self.source).stem
+        return PurePath(self.source).stem if MemoryAddress.parse(self.source) is None else "array"
 
     @property
     def _label(self) -> str:

@@ -15,6 +15,7 @@ import re
 from collections.abc import Iterable
 from functools import lru_cache
 from pathlib import Path
+from typing import NamedTuple
 
 from .._utils.log_once import log_once
 from .._utils.logs import log_and_ignore
@@ -24,6 +25,21 @@ from ..model_info.model_catalog import WELL_KNOWN, find_short_name, has_short_na
 log = logging.getLogger(__name__)
 
 FILE_ARGUMENT = re.compile(r"(?P<path>.+\.py)(:(?P<class_name>[\w-]+))?")
+
+
+class ModelLabel(NamedTuple):
+    """A feature and its model, if it has a choice of models. Run files and logs store its text: `clip ViT-B/32`."""
+
+    feature: str
+    model: str
+
+    def __str__(self) -> str:
+        return f"{self.feature} {self.model}".rstrip()
+
+    @classmethod
+    def parse(cls, label: str) -> ModelLabel:
+        feature, _, model = label.partition(" ")
+        return cls(feature, model)
 
 
 def matches_selector(selector: str | None, feature: str, model: str) -> bool:
@@ -96,10 +112,10 @@ def name_model(label: str) -> str:
 
 def name_models(labels: Iterable[str]) -> list[str]:
     """Like `name_model` for each label, with names that select only their own model among these."""
-    models = [label.partition(" ")[::2] for label in labels]
+    models = [ModelLabel.parse(label) for label in labels]
     names = []
     for feature, model in models:
-        name = f"{feature} {model}".rstrip()
+        name = str(ModelLabel(feature, model))
         if model and has_short_names(feature):
             others = [other for other in models if other != (feature, model)]
             for candidate in (find_short_name(feature, model) or model, model):

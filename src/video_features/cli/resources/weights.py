@@ -20,7 +20,7 @@ from ...errors import VideoFeaturesError
 from ...models import lookup, registry
 from ...models.custom.arguments import open_feature
 from ...models.custom.base import FeatureRef
-from ...results.selectors import name_model
+from ...results.selectors import ModelLabel, name_model
 from ...settings.parsing import get_model_name, get_model_setting
 from ...weights import Weights
 from ...weights.copies import is_copy_source
@@ -102,7 +102,7 @@ def weights_fetch(feature: FeatureRef, model_name: str | None) -> None:
         command = _fetch_command(feature, name)
         with lookup.suggesting_feature(feature, model_name, "weights fetch"):
             fetched = fetch_weights(
-                family.published_weights(name), model=name_model(f"{feature} {name}"), command=command
+                family.published_weights(name), model=name_model(str(ModelLabel(str(feature), name))), command=command
             )
         click.echo(f"{name}  {fetched.path}  sha256 {fetched.sha256}")
 
@@ -135,7 +135,7 @@ def weights_verify(feature: FeatureRef | None, model_name: str | None) -> None:
 
 def _verify_and_report(feature: FeatureRef, model: str, spec: Weights, path: Path) -> bool:
     """Verify one checkpoint, print the result, and return whether the checkpoint passed."""
-    title = name_model(f"{feature} {model}")
+    title = name_model(str(ModelLabel(str(feature), model)))
     try:
         digest = verify_weights(path, spec, reread=True, command=_fetch_command(feature, model))
         result = "as published" if is_digest_published(path, spec) else "no published digest to compare with"
@@ -148,7 +148,7 @@ def _verify_and_report(feature: FeatureRef, model: str, spec: Weights, path: Pat
 
 def _explain_no_local_weights(feature: FeatureRef | None, model_name: str | None) -> str:
     if model_name:
-        subject = name_model(f"{feature} {model_name}")
+        subject = name_model(str(ModelLabel(str(feature), model_name)))
         hint = ""
     else:
         subject = f"the listed models of {feature or 'any feature'}"

@@ -43,6 +43,7 @@ from ...storage.paths.member_paths import (
     stat_archive,
     strip_archive_suffix,
 )
+from ...storage.paths.memory_address import UNHASHED_ADDRESS, MemoryAddress
 from ..archives.archive import open_archive
 from ..archives.packed_video import PackedVideo
 from ..formats.npy import NPY_SUFFIX
@@ -66,7 +67,6 @@ from ..sources.source_paths import (
 
 log = logging.getLogger(__name__)
 
-MEMORY_ADDRESS = "array"  # of a video in memory. If it is hashed, its digest follows
 NAMED_PIPE_HINT = 'in Python, pass the open pipe: extractor.iter_extract(open(path, "rb"))'
 
 
@@ -112,7 +112,7 @@ class Identity:
         name: Name for the outputs: the file name without its suffix, or the name of the folder or array.
         location: For messages: the path or array name as the user wrote it, or the URL without secrets.
         address: For the saved metadata: an absolute path (see `local_address`), a URL without secrets, or
-            `MEMORY_ADDRESS`.
+            `UNHASHED_ADDRESS`.
         size_bytes: Size of the file, of all images together, or of the array. None if unknown.
         modified_ns: Modification time of the file or of the newest image, in Unix nanoseconds. A member of an archive
             has the archive's time. None unless the source is local.
@@ -141,7 +141,7 @@ class Identity:
         if video is None:
             return self.address
         digest = hash_frames(video) if isinstance(video, np.ndarray) else video.compute_sha256()
-        return f"{MEMORY_ADDRESS} sha256:{digest}"
+        return str(MemoryAddress(digest))
 
     @property
     def packed(self) -> PackedVideo | None:
@@ -199,12 +199,12 @@ def _identify_in_memory(source: npt.NDArray[np.uint8] | MemoryVideo, array_name:
         source = source.array
     if isinstance(source, np.ndarray):
         check_frame_array(source, array_name)
-        return Identity(array_name, array_name, MEMORY_ADDRESS, source.nbytes, is_stills=True, unhashed=source)
+        return Identity(array_name, array_name, UNHASHED_ADDRESS, source.nbytes, is_stills=True, unhashed=source)
     # "array" is the default, so it means that the caller gave no name.
     name = source.name if source.name and array_name == "array" else array_name
     label = PIPE_LOCATION if source.is_from_pipe and name == "array" else name
     is_stills = isinstance(source, FrameList)
-    return Identity(name, label, MEMORY_ADDRESS, source.size_bytes, is_stills=is_stills, unhashed=source)
+    return Identity(name, label, UNHASHED_ADDRESS, source.size_bytes, is_stills=is_stills, unhashed=source)
 
 
 def _identify_local(location: str, get_address: Callable[[str], str]) -> Identity:

@@ -21,6 +21,7 @@ from ...messages import to_message
 from ...outputs.code_versions import DIGEST_SCHEME
 from ...outputs.model_signature import hash_parts
 from ...outputs.provenance import CodeMetadata, TrackedModel, WeightsMetadata, get_recorded_settings
+from ...outputs.stored_texts import Configuration, ContentDigest, ContentKind
 from ...storage.paths.locations import is_file, is_folder
 from ...weights import Weights
 from ...weights.resolve import resolve_weights, verify_weights
@@ -121,11 +122,12 @@ def _hash_declared_sources(feature: CustomFeature) -> dict[str, str]:
 
 
 def _hash_file_settings(extractor: ExtractorCore) -> dict[str, str]:
-    """Return {setting name: "file <hash of its contents>"} for each saved setting that is the `Path` of a file."""
+    """Return the stored `ContentDigest`, by name, of each saved setting that is the `Path` of a file."""
     digests = {}
     for name, recorded in get_recorded_settings(extractor.settings).items():
         if isinstance(getattr(extractor.settings, name), Path) and is_file(Path(recorded)):
-            digests[name] = f"file {verify_weights(Path(recorded), Weights(path=recorded))[:16]}"
+            sha256 = verify_weights(Path(recorded), Weights(path=recorded))
+            digests[name] = str(ContentDigest(ContentKind.FILE, sha256))
     return digests
 
 
@@ -135,7 +137,8 @@ def tie_to_code(extractor: ExtractorCore, feature: CustomFeature) -> ExtractorCo
     @cache  # several streams may read from the same input stream (`over`), which must remain one object
     def tie(stream: Stream) -> Stream:
         over = None if stream.over is None else tie(stream.over)
-        return stream.changed(configuration=stream.configuration + feature.digest, over=over, is_custom=True)
+        configuration = Configuration(stream.configuration, feature.digest)
+        return stream.changed(configuration=str(configuration), over=over, is_custom=True)
 
     return extractor.changed(streams=[tie(stream) for stream in extractor.streams], model_file=feature.file)
 

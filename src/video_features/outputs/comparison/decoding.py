@@ -22,6 +22,7 @@ from ...media import MediaSource
 from ...media.source import ReadOptions
 from ...settings.player_defaults import AS_STORED_VALUES, DECODING_CORRECTIONS, resolve_auto
 from ...storage.atomic_write import short_hash
+from ...storage.paths.memory_address import MemoryAddress
 from ..provenance import Provenance
 from ..readers.caching.catalog_entry import CatalogEntry
 from ..verdict_log import VerdictLog, get_video_key
@@ -127,4 +128,5 @@ def _describe_decoding(provenance: Provenance) -> str:
 
 def _is_array_of_frames(entry: CatalogEntry) -> bool:
     """Return whether the frames were given in memory. They were not decoded, and so belong to no stream."""
-    return entry.path.startswith("array sha256:") and {"stream", "sample_rate"}.isdisjoint(entry.kind.source_fields)
+    is_in_memory = MemoryAddress.parse(entry.path) is not None
+    return is_in_memory and {"stream", "sample_rate"}.isdisjoint(entry.kind.source_fields)

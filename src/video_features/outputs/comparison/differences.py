@@ -17,12 +17,12 @@ from ..code_versions import agree_across_schemes, list_equivalent_settings, sign
 from ..legacy_revisions import PYTORCH_I3D_REVISION, TENCROP_TAIL_REVISION, is_padded_tencrop
 from ..metadata_format import get_former_defaults
 from ..provenance import OutputMetadata, Provenance
+from ..stored_texts import ContentKind, WeightsName, get_content_kind
 
 # The names of the differences that are no settings.
 FEATURE, FAST, SERVED_MODEL = "feature", "fast", "served model"
 RESULTS, TIME_STEPS = "results on test inputs", "time steps"
-WEIGHTS_PREFIX = "weights of "
-LOADED_TENSORS = f"{WEIGHTS_PREFIX}load_model"
+LOADED_TENSORS = str(WeightsName("load_model"))
 
 # With these effects, a user's model is expected to give other results for its test inputs.
 _CHANGING_RESULTS = (Effect.ROUNDING, Effect.VALUES, Effect.SPACE, Effect.CODE)
@@ -120,7 +120,7 @@ def _get_effect(name: str, provenance: Provenance) -> Effect:
     if segmenter in (SHOTS, SPEECH) and setting:  # it moves the boundaries of the time steps
         effect = get_effect(setting)
         return effect if effect in (Effect.NONE, Effect.SOURCE, Effect.REGION) else Effect.STEPS
-    if name.startswith(WEIGHTS_PREFIX) or name == "model_name":
+    if WeightsName.parse(name) is not None or name == "model_name":
         return Effect.SPACE
     if name == "configuration" and provenance.is_own_model:
         return Effect.CODE
@@ -128,7 +128,7 @@ def _get_effect(name: str, provenance: Provenance) -> Effect:
 
 
 def _is_table(segments: object) -> bool:
-    return str(segments).startswith("table ")  # "table <digest>"
+    return get_content_kind(segments) is ContentKind.TABLE
 
 
 def _list_legacy_equivalents(first: Provenance, other: Provenance) -> list[str]:
@@ -157,7 +157,7 @@ def _get_actual_values(provenance: Provenance) -> dict[str, Any]:
     defaults = _get_omitted_defaults(provenance)
     settings = provenance.requested_settings.items()
     values = {name: value for name, value in settings if value is not None and value != defaults.get(name)}
-    return values | {WEIGHTS_PREFIX + key: weights.compared_sha256 for key, weights in provenance.weights.items()}
+    return values | {str(WeightsName(key)): weights.compared_sha256 for key, weights in provenance.weights.items()}
 
 
 def get_identifying_values(provenance: Provenance) -> dict[str, Any]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -18,7 +17,8 @@ from ..code_versions import get_code_settings, has_other_scheme, is_same_code, s
 from ..legacy_revisions import RAW_STREAM_REVISION
 from ..model_signature import hash_parts, list_changed_parts
 from ..provenance import OutputMetadata, Provenance, get_revision
-from .differences import FAST, RESULTS, SERVED_MODEL, TIME_STEPS, WEIGHTS_PREFIX, Difference, diff
+from ..stored_texts import Configuration, ContentKind, WeightsName, get_content_kind
+from .differences import FAST, RESULTS, SERVED_MODEL, TIME_STEPS, Difference, diff
 
 MAX_NAMED_SETTINGS = 3
 SHOWN_HASH_DIGITS = 12
@@ -39,7 +39,7 @@ def format_values(difference: Difference) -> tuple[str, str]:
     """Return both values of a difference as short texts."""
     if difference.name == RESULTS:
         return "one", "another"
-    length = SHOWN_HASH_DIGITS if WEIGHTS_PREFIX in difference.name else None
+    length = None if WeightsName.parse(difference.name) is None else SHOWN_HASH_DIGITS
     first, other = ("the default" if value is None else str(value)[:length] for value in difference[1:3])
     return first, other
 
@@ -160,14 +160,11 @@ def _concern_only_code(differences: Sequence[Difference], current: Provenance) -
     """Return whether a user's model differs in nothing but the digests of its code."""
     if current.code is None:
         return False
-    # `configuration` contains the digest of the code, and possibly the digest of a checkpoint's config. Only the
-    # characters of the code's digest may differ.
-    before, digest, after = current.settings["configuration"].partition(current.code.digest)
-    any_digest = re.escape(before) + "." * len(digest) + re.escape(after)
+    configuration = Configuration.parse(current.settings["configuration"], current.code.digest)
     for name, first, other, *_ in differences:
         if name not in get_code_settings(current) or first is None or other is None:
             return False
-        if name == "configuration" and not re.fullmatch(any_digest, str(first)):
+        if name == "configuration" and not configuration.has_same_model(first):
             return False
     return True
 
@@ -331,13 +328,13 @@ def _describe_code(current: Provenance) -> str:
 def _describe_change(key: str, old: Any, new: Any) -> str:
     """Describe a changed setting. Values that are saved as digests are left out."""
     setting = key.rpartition(".")[2]
-    if setting == "weights" or WEIGHTS_PREFIX in key:
+    if setting == "weights" or WeightsName.parse(key) is not None:
         return OTHER_WEIGHTS
     if setting == "configuration":
         return "another configuration of the model, or other code"
     if setting == "as_stored":
         return Message("{} was {}", Setting(key), "on and is off" if old else "off and is on")
-    if re.fullmatch("file [0-9a-f]{16}", str(old)):  # see `TrackedModel.file_settings`
+    if get_content_kind(old) is ContentKind.FILE:
         return Message("{} had a file with other content", Setting(key))
     old_text, new_text = _describe_value(old), _describe_value(new)
     # Two different segment tables are both described as "a table".
@@ -351,7 +348,6 @@ def _describe_value(value: Any) -> str:
         return "not set"
     if isinstance(value, list):
         return ",".join(map(_describe_value, value))
-    # A segment table is stored as "table <digest>".
-    if isinstance(value, str) and value.startswith("table "):
+    if get_content_kind(value) is ContentKind.TABLE:
         return "a table"
     return str(value).removesuffix(".0") if isinstance(value, float) else str(value)

@@ -15,7 +15,7 @@ import numpy as np
 from ...errors import DamagedError
 from ...model_info.feature_traits import get_traits
 from ...results import TEXTS_KEY, Features, LazyArrays, LazyFeatures
-from ...results.selectors import matches_selector
+from ...results.selectors import ModelLabel, matches_selector
 from ...results.vectors import (
     CAPTION,
     SENTENCES,
@@ -157,7 +157,7 @@ class SavedOutput(ABC):
     @property
     def model_label(self) -> str:
         """The feature and its model: `clip ViT-B/32`."""
-        return f"{self.feature} {self.model_name}".rstrip()
+        return str(ModelLabel(self.feature, self.model_name))
 
     def matches(self, selector: str | None) -> bool:
         """Return whether `selector` names this output's feature or model. None matches every output."""

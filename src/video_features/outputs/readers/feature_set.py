@@ -10,7 +10,7 @@ from functools import cached_property
 
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize
 from ...messages import Hint, Message, either, name_choices
-from ...results.selectors import name_model, name_models
+from ...results.selectors import ModelLabel, name_model, name_models
 from ...results.vectors import get_vector_dim
 from ...settings import unknown_name_message
 from ...storage.paths.locations import Location, display_location
@@ -110,7 +110,7 @@ def report_other_texts(outputs: Iterable[SavedOutput], action: str) -> None:
 
 def name_text_models(labels: Collection[str]) -> list[str]:
     """Return a name that selects each label among these: its feature or, if labels share the feature, the label."""
-    features = [label.partition(" ")[0] for label in labels]
+    features = [ModelLabel.parse(label).feature for label in labels]
     return [label if features.count(feature) > 1 else feature for label, feature in zip(labels, features, strict=True)]
 
 

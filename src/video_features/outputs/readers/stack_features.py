@@ -10,7 +10,6 @@ from typing import Any, Literal, Protocol, get_args, runtime_checkable
 
 from ..._utils.hints import names_unsupported_libraries
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
-from ...media.identification.identity import MEMORY_ADDRESS
 from ...media.sources.image_folders import to_natural_key
 from ...messages import Hint, to_message
 from ...results import Features, Outcome
@@ -20,6 +19,7 @@ from ...results.vectors import has_vector_shapes
 from ...results.video_means import average_video
 from ...settings import unknown_name_message
 from ...settings.shared import Effect, get_effect
+from ...storage.paths.memory_address import UNHASHED_ADDRESS, MemoryAddress
 from ..comparison.comparer import find_conflicts
 from ..comparison.one_kind import SAME_COMMAND_HINT, Example, Mixture, find_common_provenance
 from ..comparison.policies import COMBINE
@@ -266,7 +266,8 @@ class _Stacker:
 
 def _get_sort_key(video: StackedVideo) -> tuple[str, float, list[tuple[int, str]], str]:
     natural_name = to_natural_key(video.name)
-    if video.path.startswith(MEMORY_ADDRESS):  # in memory; the default names count the inputs: array_0, array_1, …
+    is_in_memory = video.path == UNHASHED_ADDRESS or MemoryAddress.parse(video.path) is not None
+    if is_in_memory:  # the default names count the inputs: array_0, array_1, …
         return "", 0.0, natural_name, video.name
     return video.path, float(video.start_seconds[0]), natural_name, video.name
 
@@ -299,7 +300,7 @@ def _warn_about_repeats(videos: Sequence[StackedVideo], regions: Mapping[tuple[s
     counts = Counter(
         (video.path, video.start_seconds[0], video.end_seconds[-1], regions[video.path, video.name]) for video in videos
     )
-    repeated = [path for (path, *_), count in counts.items() if count > 1 and path != MEMORY_ADDRESS]
+    repeated = [path for (path, *_), count in counts.items() if count > 1 and path != UNHASHED_ADDRESS]
     if repeated:
         cause = f"rows are repeated for {pluralize(len(repeated), 'video')} with several names, such as {repeated[0]}"
         log.warning(to_message(escape_unprintable(cause), hints=["the result's `names` distinguishes them"]))

@@ -14,6 +14,7 @@ from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.videos.relation import Relation, relate
 from ...outputs.readers.videos.saved_videos import locate_video
 from ...settings.column_map import NO_ID_HINT
+from ...storage.paths.memory_address import MemoryAddress
 from ...storage.paths.spellings import StoredSpellings
 
 
@@ -60,7 +61,7 @@ def describe_source_conflict(
     id_hints = [NO_ID_HINT] if has_id else []
     if match is NameClash.OTHER_VIDEO:
         rename_hint = Hint("give its folder with {recursive}", recursive=True)
-        if current.path.startswith("array sha256:"):  # in memory, and so in no folder
+        if MemoryAddress.parse(current.path) is not None:  # it is in no folder
             rename_hint = Hint("give each video its own name, as in {}", 'extract({"upload-2": video}, …)')
         return Message(
             "the outputs of this name belong to another video, {}",

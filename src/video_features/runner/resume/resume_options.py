@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Container, Mapping, Sequence
 from dataclasses import fields
 from typing import Any, NamedTuple
@@ -12,6 +11,7 @@ from ...model_info.trained_inputs import AUTO_STEP, UNSET_PIXEL_SETTINGS
 from ...outputs.comparison.differences import Difference
 from ...outputs.comparison.explain import is_implied_by_as_stored, list_changed_settings
 from ...outputs.provenance import Provenance
+from ...outputs.stored_texts import ContentDigest
 from ...settings import FeatureSettings
 from ...settings.player_defaults import AS_STORED_VALUES, DECODING_CORRECTIONS
 from ...settings.shared import is_shared
@@ -121,5 +121,5 @@ def _can_be_typed(value: Any) -> bool:
     if isinstance(value, list):
         return bool(value) and all(_can_be_typed(item) and "," not in str(item) for item in value)
     if isinstance(value, str):
-        return bool(value) and not re.fullmatch("(file|table) [0-9a-f]+", value)
+        return bool(value) and ContentDigest.parse(value) is None
     return value is None or isinstance(value, int | float)

@@ -20,6 +20,7 @@ import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
+from typing import NamedTuple
 
 from ..._utils.logs import log_and_ignore
 from ...errors import OutputError
@@ -35,6 +36,22 @@ HEARTBEAT_SECONDS = 300.0
 STALE_SECONDS = 1800.0  # a ticket expires after this long without a heartbeat
 
 
+class _TicketName(NamedTuple):
+    """The file name of a ticket, which names the process that has written it."""
+
+    host: str
+    pid: int
+    token: str
+
+    def __str__(self) -> str:
+        return f"{TICKET_PREFIX}{self.host}~{self.pid}~{self.token}"
+
+    @classmethod
+    def parse(cls, name: str) -> _TicketName:
+        host, pid, token = name.removeprefix(TICKET_PREFIX).split("~")
+        return cls(host, int(pid), token)
+
+
 @contextmanager
 def folder_lock(storage: Storage, folder: str, lease_seconds: float, *, blocking: bool) -> Iterator[bool]:
     """Lock a folder for the duration of the block, and yield whether that succeeded.
@@ -48,7 +65,7 @@ def folder_lock(storage: Storage, folder: str, lease_seconds: float, *, blocking
             yield acquired
         return
     # In object storage, each process writes a ticket file, and the process with the oldest ticket holds the lock.
-    ticket = f"{folder}/{TICKET_PREFIX}{socket.gethostname()}~{os.getpid()}~{uuid.uuid4().hex}"
+    ticket = f"{folder}/{_TicketName(socket.gethostname(), os.getpid(), uuid.uuid4().hex)}"
     released = threading.Event()
     heartbeat = threading.Thread(target=_send_heartbeats, args=[storage, ticket, released], daemon=True)
     try:
@@ -96,6 +113,6 @@ def _live_tickets(storage: Storage, folder: str) -> Iterator[tuple[datetime, str
 
 
 def _is_stale(ticket: str, last_heartbeat: datetime, now: datetime) -> bool:
-    host, pid, _ = posixpath.basename(ticket).removeprefix(TICKET_PREFIX).split("~")
+    host, pid, _ = _TicketName.parse(posixpath.basename(ticket))
     seconds = (now - last_heartbeat).total_seconds()
-    return seconds > STALE_SECONDS or is_process_dead(host, int(pid))
+    return seconds > STALE_SECONDS or is_process_dead(host, pid)

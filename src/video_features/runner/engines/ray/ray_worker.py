@@ -18,6 +18,7 @@ from ...._utils.process import mark_as_own_process
 from ....errors import OutputError
 from ....inputs.tasks import Task
 from ....messages import Hint, Message
+from ....outputs.run_log import WorkerAddress
 from ....results import Outcome
 from ....runtimes.conversion_status import ConversionEvent, ConversionStarted, PassAdvanced, set_conversion_listener
 from ....runtimes.devices import choose_device
@@ -102,7 +103,7 @@ class RayWorker:
         self._config = replace(self._config, has_conversion_failed=has_conversion_failed)
         with naming_unsupported_libraries():
             self._initialize()
-        name = f"{socket.gethostname()}:{os.getpid()}"
+        name = str(WorkerAddress.from_this_process())
         return WorkerReady(ray.get_runtime_context().get_node_id(), self._take_logged(), name, self._observer.key)
 
     def _initialize(self) -> None:
