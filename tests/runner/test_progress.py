@@ -16,6 +16,7 @@ from video_features.inputs.tasks import Task
 from video_features.results import Outcome
 from video_features.runner import progress
 from video_features.runner.progress import ProgressObserver
+from video_features.runtimes.devices import DeviceLabel
 
 A, B, C = (Task(Video(f"{name}.mp4"), number, name) for number, name in enumerate("abc"))
 
@@ -66,7 +67,7 @@ def test_log_file_gets_periodic_lines_with_a_continuous_clock(clock: Clock, caps
     assert capsys.readouterr().err == ""
     clock.now = 100.0
     observer.waiting()  # ten seconds after the run began
-    observer.ready("1: cpu", "CPU (2 cores)")
+    observer.ready("1: cpu", DeviceLabel("CPU", "2 cores"))
     clock.now = 110.0
     observer.progress("1: cpu", A, 0.0, 10.0)
     clock.now = 129.9
@@ -90,7 +91,7 @@ def test_log_file_gets_periodic_lines_with_a_continuous_clock(clock: Clock, caps
 def test_one_video_and_an_unknown_number_of_videos(clock: Clock, capsys: pytest.CaptureFixture[str]) -> None:
     for total in (1, None):
         observer = ProgressObserver(total)
-        observer.ready("cpu", "CPU (1 core)")
+        observer.ready("cpu", DeviceLabel("CPU", "1 core"))
         observer.progress("cpu", A, 0.0, 10.0)
         clock.now += 10.0
         observer.progress("cpu", A, 8.0, 10.0)
@@ -113,14 +114,15 @@ def test_skipped_videos_do_not_shorten_the_eta(clock: Clock, capsys: pytest.Capt
 def test_several_processes_share_one_line(clock: Clock, capsys: pytest.CaptureFixture[str]) -> None:
     observer = ProgressObserver(3)
     for index, task in enumerate((A, B)):
-        observer.ready(f"{index + 1}: cuda:{index}", f"NVIDIA H200 (cuda:{index})")
+        observer.ready(f"{index + 1}: cuda:{index}", DeviceLabel("NVIDIA H200", f"cuda:{index}"))
         observer.progress(f"{index + 1}: cuda:{index}", task, 0.0, 10.0)
     clock.now += 20.0
     observer.progress("1: cuda:0", A, 5.0, 10.0)
     assert capsys.readouterr().err == (
         "2 × NVIDIA H200: 17%, 0/3 videos [00:20<01:40, ×0.25 real time] a.mp4: 5.0 of 10.0 s and 1 more\n"
     )
-    assert progress.describe_worker_devices(["NVIDIA H200 (cuda:0)", "CPU (2 cores)"]) == "NVIDIA H200 + CPU"
+    devices = [DeviceLabel("NVIDIA H200", "cuda:0"), DeviceLabel("CPU", "2 cores")]
+    assert progress.describe_worker_devices(devices) == "NVIDIA H200 + CPU"
 
 
 def test_bar_does_not_move_back_between_decoding_and_completion(
@@ -148,7 +150,7 @@ def test_a_terminal_shows_one_bar_that_fits(
     observer = ProgressObserver(3)
     observer.waiting()
     assert file.getvalue() == "", "a run that is over at once shows no bar"
-    observer.ready("cpu", "CPU (2 cores)")
+    observer.ready("cpu", DeviceLabel("CPU", "2 cores"))
     task = Task(Video("{a}_on_the_bikes.mp4"), 0, "a")  # braces are not taken for fields of the bar
     observer.progress("cpu", task, 0.0, 10.0)
     clock.now += 20.0

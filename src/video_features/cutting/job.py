@@ -33,6 +33,7 @@ from ..outputs.segments import SEGMENT_COLUMNS, Header, SegmentRow
 from ..results import Outcome
 from ..runner.engines.base import Observer
 from ..runner.progress import ProgressObserver
+from ..runtimes.devices import DeviceLabel
 from ..settings.parsing import check_not_empty
 from ..storage.paths.locations import display_location, is_remote, parse_location, to_local_path
 from ..storage.paths.spellings import fold_name
@@ -235,7 +236,7 @@ class CutJob:
         raise_on_interrupt()  # from here on, Ctrl-C must run the cleanup instead of exiting at once
         with closing(observer), self._open_folder() as folder:
             assign_names(self._tasks, folder)
-            observer.ready(WORKER, "Cutting")
+            observer.ready(WORKER, DeviceLabel("Cutting"))
             try:
                 yield from self._unreadable.items()  # rows that have already failed: invalid times or no source
                 for tasks in self._by_source.values():

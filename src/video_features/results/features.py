@@ -476,10 +476,11 @@ def quantize_int8(embedding: npt.NDArray[np.floating[Any]]) -> tuple[npt.NDArray
     return np.rint(embedding / scale).astype(np.int8), scale
 
 
-def format_realtime_factor(video_seconds: float, elapsed_seconds: float) -> str:
-    """Format the processing speed: `×3.9 real time`."""
+def format_realtime_factor(video_seconds: float, elapsed_seconds: float, *, is_short: bool = False) -> str:
+    """Format the processing speed: `×3.9 real time`, or `×3.9` in the short form."""
     factor = video_seconds / elapsed_seconds
-    return f"×{factor:.2g} real time" if factor < 10 else f"×{factor:.0f} real time"
+    number = f"×{factor:.2g}" if factor < 10 else f"×{factor:.0f}"
+    return number if is_short else f"{number} real time"
 
 
 def _take_predictions(

@@ -22,6 +22,7 @@ from .._utils.text_tables import DEFAULT_COLUMNS, get_terminal_columns, shorten_
 from ..errors import escape_unprintable
 from ..inputs.tasks import Task
 from ..results import Outcome, format_realtime_factor
+from ..runtimes.devices import DeviceLabel
 from .engines.base import Observer
 
 BAR_DELAY_SECONDS, BAR_INTERVAL_SECONDS = 0.3, 0.1  # a run that skips every video ends before the bar appears
@@ -61,7 +62,7 @@ class ProgressObserver(Observer):
         self._decoding_since: float | None = None
         self._step = "Starting"  # displayed until a worker is ready
         self._step_message = ""  # displayed in place of the bar, until the run advances
-        self._devices: dict[str, str] = {}  # by worker
+        self._devices: dict[str, DeviceLabel] = {}  # by worker
         self._videos: dict[str, _VideoProgress] = {}  # by worker, most recently updated last
         self._num_ended = self._num_skipped = 0
         self._position = 0.0  # in videos, including fractions of the videos in progress
@@ -87,7 +88,7 @@ class ProgressObserver(Observer):
     def logged(self, message: str) -> None:
         self._step = message.partition(" ")[0]  # "Loading", "Converting"; the full message is logged elsewhere
 
-    def ready(self, worker: str, device: str) -> None:
+    def ready(self, worker: str, device: DeviceLabel) -> None:
         self._devices[worker] = device
         self._step_message = ""
 
@@ -202,9 +203,7 @@ class ProgressObserver(Observer):
                 eta = tqdm.format_interval(seconds_per_video * remaining)
             timing += f"<{eta}"
         if has_estimate:
-            speed = format_realtime_factor(self._video_seconds, working_seconds)  # "×3.9 real time"
-            if is_short:
-                speed = speed.partition(" ")[0]
+            speed = format_realtime_factor(self._video_seconds, working_seconds, is_short=is_short)
             timing += f", {speed}"
         return timing
 
@@ -250,9 +249,9 @@ def _escape_braces(text: str) -> str:
     return text.replace("{", "{{").replace("}", "}}")
 
 
-def describe_worker_devices(devices: Collection[str]) -> str:
+def describe_worker_devices(devices: Collection[DeviceLabel]) -> str:
     """Summarize the workers' devices: `CPU (8 cores)` for one worker, `2 × NVIDIA H200` for several."""
     if len(devices) == 1:
-        return next(iter(devices))
-    counts = Counter(device.partition(" (")[0] for device in devices)
+        return str(next(iter(devices)))
+    counts = Counter(device.name for device in devices)
     return " + ".join(f"{count} × {name}" if count > 1 else name for name, count in counts.items())

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from .._utils.log_once import log_once
 from .._utils.logs import log_and_ignore
@@ -149,17 +149,31 @@ def _warn_if_full(gpu: Device) -> None:
         log_once(to_message(cause, hints=[either("stop other programs on it", Hint("use {device}", device="cpu"))]))
 
 
-def describe_device(device: Device) -> str:
-    """Return a label such as `CPU (8 cores)` or `NVIDIA H200 (cuda:0)`. Initializes CUDA, which takes a second."""
+class DeviceLabel(NamedTuple):
+    """A device's name for display, such as `CPU (8 cores)` or `NVIDIA H200 (cuda:0)`."""
+
+    name: str
+    detail: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.name} ({self.detail})" if self.detail else self.name
+
+
+def get_device_label(device: Device) -> DeviceLabel:
+    """Initializes CUDA for a CUDA device, which takes a second."""
     if device.type == "cpu":
-        return f"CPU ({pluralize(get_num_cores(), 'core')})"
+        return DeviceLabel("CPU", pluralize(get_num_cores(), "core"))
     if device.type == "mps":
-        return "Apple GPU (mps)"
+        return DeviceLabel("Apple GPU", "mps")
     import torch
 
     with suppress(RuntimeError, AssertionError):  # an unusable GPU is reported when a model is loaded
-        return f"{torch.cuda.get_device_name(device.index)} ({device})"
-    return str(device)
+        return DeviceLabel(torch.cuda.get_device_name(device.index), str(device))
+    return DeviceLabel(str(device))
+
+
+def describe_device(device: Device) -> str:
+    return str(get_device_label(device))
 
 
 def available_devices() -> list[Device]:

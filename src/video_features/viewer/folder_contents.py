@@ -124,7 +124,8 @@ class FolderContents:
             video.features, video.fps, video.seconds, video.has_duration = [], None, 0, False
             for item in current:
                 video.add_feature(item)
-            video.unusable = dict.fromkeys((item.title for item in outdated), REPLACED_VIDEO)
+            for item in outdated:
+                video.mark_unusable(item, REPLACED_VIDEO)
         self._items.features[:] = [item for item in self._items.features if item not in self._outdated]
 
     def _number_videos(self) -> dict[int, VideoItem]:

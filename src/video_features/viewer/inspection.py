@@ -57,7 +57,7 @@ class Inspector:
                 if has_time and item.version not in self._damage:
                     self._damage[item.version] = _describe_obvious_damage(item) if should_open(item) else ""
                 if damage := self.get_damage(item):
-                    video.unusable[item.title] = damage
+                    video.mark_unusable(item, damage)
             if not _needs_measuring(video):
                 continue
             if has_time and not self._measuring.locked():

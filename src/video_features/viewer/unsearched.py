@@ -42,11 +42,11 @@ def describe_unsearched_texts(contents: FolderContents) -> list[str]:
 
 def describe_unusable(contents: FolderContents, items: Sequence[FeatureItem]) -> str | None:
     """Count the videos whose outputs of the same models are left out, if there are any."""
-    model_titles = tuple({item.model_title for item in items})
+    models = {item.model for item in items}
 
     def has_unusable(video: VideoItem) -> bool:
-        damaged = (item.title for item in video.features if contents.inspector.get_damage(item))
-        return any(title.startswith(model_titles) for title in (*video.unusable, *damaged))
+        damaged = {item.model for item in video.features if contents.inspector.get_damage(item)}
+        return not models.isdisjoint(video.unusable_models | damaged)
 
     videos = list(filter(has_unusable, contents.videos.values()))
     return f"damaged or outdated features of {_count_videos(videos)}" if videos else None

@@ -29,7 +29,7 @@ from support.platforms import IS_WINDOWS
 from support.warning_lists import get_warnings
 from video_features import OutputError, SettingsError, extract, open_index, push
 from video_features.cli.main import cli
-from video_features.outputs.export.dataset_card import FeatureGroup, render_dataset_card
+from video_features.outputs.export.dataset_card import FeatureGroup, build_dataset_card
 from video_features.outputs.export.hub_upload import HubDataset
 from video_features.runner.convert import convert
 
@@ -67,7 +67,7 @@ def test_card_shows_prompts_as_typed(outputs: Path) -> None:
     prompts = ["a <person> walks", "a *fast* café", "`x` &amp; [y](z)"]
     provenance = open_index(outputs).outputs[0].metadata.provenance
     group = FeatureGroup(replace(provenance, settings={"pred_texts": prompts, "prompt": "_say_ it"}))
-    tokens = MarkdownIt().parse(render_dataset_card("owner/name", [group], outputs))
+    tokens = MarkdownIt().parse(build_dataset_card("owner/name", [group], outputs).render())
     spans = [child.content for token in tokens for child in token.children or () if child.type == "code_inline"]
     assert spans[:4] == [*prompts, "_say_ it"]
 

@@ -75,7 +75,7 @@ class FadInfinity(Metric):
         return {self.name: extrapolate_to_infinity(sizes, distances)}
 
     def standard_name(self, standard: Standard) -> str | None:
-        return standard.name.replace("fad", self.name, 1) if standard.name.startswith("fad") else None
+        return f"{self.name}-{standard.variant}" if standard.metric == "fad" else None
 
 
 def extrapolate_to_infinity(sizes: Sequence[int], distances: Sequence[float]) -> float:

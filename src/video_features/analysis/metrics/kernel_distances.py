@@ -70,7 +70,7 @@ class CubicKernelDistance(UnbiasedMmd):
         return base * base * base
 
     def standard_name(self, standard: Standard) -> str | None:
-        return standard.name.replace("fvd", "kvd", 1) if standard.recipe == "fvd" else None
+        return f"kvd-{standard.variant}" if standard.recipe == "fvd" else None
 
 
 class KernelAudioDistance(UnbiasedMmd):
@@ -97,7 +97,7 @@ class KernelAudioDistance(UnbiasedMmd):
         return float(pairwise[middle])
 
     def standard_name(self, standard: Standard) -> str | None:
-        return standard.name.replace("fad", "kad", 1) if standard.name.startswith("fad") else None
+        return f"kad-{standard.variant}" if standard.metric == "fad" else None
 
 
 class Jedi(Metric):

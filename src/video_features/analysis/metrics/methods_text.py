@@ -103,12 +103,15 @@ def _describe_size(side: ComparedSet, samples: int, videos: int, role: str) -> s
     return f"{pluralize(samples, noun)} of {pluralize(videos, f'{role} video')}"
 
 
+def _shorten_hashes(value: object) -> str:
+    return SHA256_PATTERN.sub(r"\1", str(value))
+
+
 def _describe_embeddings(metadata: SetMetadata) -> str:
     provenance = metadata.made_by[0]
     settings = provenance.concise_settings
-    details = [f"{name}={value}" for name, value in settings.items() if value and name != "model_name"]
+    details = [f"{name}={_shorten_hashes(value)}" for name, value in settings.items() if value and name != "model_name"]
     if weights := provenance.weights.get(metadata.key):
         details.append(f"weights SHA-256 {weights.sha256[:12]}")
-    details = [SHA256_PATTERN.sub(r"\1", text) for text in details]
     key = "" if metadata.key == provenance.feature else f"{metadata.key} "
     return f"the {metadata.width}-d {key}features of {provenance.model_label} ({', '.join(details) or 'no metadata'})"

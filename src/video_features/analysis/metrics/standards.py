@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from importlib import import_module
-from typing import Any
+from typing import Any, Literal
 
 from ...models import registry
 from ...outputs.provenance import Provenance, get_recorded_settings
@@ -17,24 +17,30 @@ from ...settings.recipes.recipe import find_recipe
 class Standard:
     """A published metric, such as FVD, and how the user's embeddings deviate from the metric's definition."""
 
-    name: str
+    metric: Literal["fvd", "fad"]
+    variant: str  # tells the published metrics of that name apart, such as "i3d-tfhub-16f"
     recipe: str  # the recipe that extracts the standard embeddings
     ddof: int  # covariances are divided by N − ddof
     description: str  # of the standard embeddings, as a noun phrase
     deviations: tuple[str, ...] = ()
     model_word: str = ""  # which the model's name must contain, if the feature has other kinds of model too
+    is_always_normalized: bool = False  # whether the model's embeddings have unit length even without `normalize`
+
+    @property
+    def name(self) -> str:
+        return f"{self.metric}-{self.variant}"
 
 
 FVD_INPUT = "on the first {stack_size} frames of each video, resized to 224×224"
 VIDEOMAE = f"the 1,408 features of VideoMAE V2-g, fine-tuned on Something-Something V2, {FVD_INPUT}"
 VGGISH = "the 128 features of VGGish before its last ReLU, every {hop_seconds:g} s"
 CLAP = "the LAION-CLAP ({model_name}) embeddings of 10 s of audio, every {hop_seconds:g} s"
-# By feature. Names and descriptions are formatted with the settings of the recipe.
+# By feature. Variants and descriptions are formatted with the settings of the recipe.
 STANDARDS = {
-    "i3d": Standard("fvd-i3d-tfhub-{stack_size}f", "fvd", 1, f"the 400 logits of TF-Hub's I3D {FVD_INPUT}"),
-    "videomae_v2": Standard("fvd-videomae-ssv2-{stack_size}f", "fvd-videomae", 0, VIDEOMAE),
-    "vggish": Standard("fad-vggish", "fad-vggish", 1, VGGISH),
-    "hf_audio": Standard("fad-clap-laion-audio", "fad-clap", 1, CLAP, model_word="clap"),
+    "i3d": Standard("fvd", "i3d-tfhub-{stack_size}f", "fvd", 1, f"the 400 logits of TF-Hub's I3D {FVD_INPUT}"),
+    "videomae_v2": Standard("fvd", "videomae-ssv2-{stack_size}f", "fvd-videomae", 0, VIDEOMAE),
+    "vggish": Standard("fad", "vggish", "fad-vggish", 1, VGGISH),
+    "hf_audio": Standard("fad", "clap-laion-audio", "fad-clap", 1, CLAP, model_word="clap", is_always_normalized=True),
 }
 IGNORED_SETTINGS = {
     *("video_stream", "audio_stream", "decoder"),  # select the input
@@ -56,18 +62,18 @@ def match_standard(provenance: Provenance) -> Standard | None:
         name.removeprefix(f"{feature}."): value for name, value in find_recipe(standard.recipe).settings.items()
     }
     settings = parse_settings(family.Settings, recipe_values, owner=feature)
-    deviations = list(_setting_deviations(provenance.settings, settings))
+    deviations = list(_setting_deviations(provenance.settings, settings, standard))
     if not _has_published_weights(provenance, family, settings):
         deviations.append("the weights are not known to be the published ones")
     # Fill in the placeholders for settings in both texts.
-    name, description = (text.format_map(vars(settings)) for text in (standard.name, standard.description))
-    return replace(standard, name=name, description=description, deviations=tuple(deviations))
+    variant, description = (text.format_map(vars(settings)) for text in (standard.variant, standard.description))
+    return replace(standard, variant=variant, description=description, deviations=tuple(deviations))
 
 
-def _setting_deviations(recorded: dict[str, Any], settings: Any) -> Iterator[str]:
+def _setting_deviations(recorded: dict[str, Any], settings: Any, standard: Standard) -> Iterator[str]:
     """Describe the recorded settings that differ from `settings`."""
     names = {*recorded, *get_recorded_settings(settings)} - IGNORED_SETTINGS
-    if "clap" in getattr(settings, "model_name", ""):  # its embeddings are always normalized
+    if standard.is_always_normalized:
         names.discard("normalize")
     for name in sorted(names):
         default = getattr(type(settings), name, None)

@@ -31,6 +31,7 @@ TEXT_COLUMNS = ("text", "prompt", "caption")
 
 class ClapScore(PerVideoMetric):
     name = "clap_score"
+    model_word = "clap"  # expected in the model's name
     formula = "the mean over videos of the mean cosine similarity between their embeddings and their text"
     is_distance = False
     higher_is_better = True
@@ -62,14 +63,14 @@ class ClapScore(PerVideoMetric):
         return scale * total / video.count_measured(self.context.key), 1
 
     def deviations(self) -> tuple[str, ...]:
-        expected = self.name.removesuffix("_score")
-        if expected in self.context.provenance.model_label.lower():
+        if self.model_word in self.context.provenance.model_label.lower():
             return ()
-        return (f"the model's name does not identify it as {expected.upper()}",)
+        return (f"the model's name does not identify it as {self.model_word.upper()}",)
 
 
 class ClipScore(ClapScore):
     name = "clip_score"
+    model_word = "clip"
     formula = f"100 times {ClapScore.formula}"
     bounds = (-100, 100)
 

@@ -204,6 +204,7 @@ class VideoItem:
     seconds: float = 0  # the duration according to the metadata, or 0
     has_duration: bool = False  # False if `seconds` is unknown, or only the end of the audio
     unusable: dict[str, str] = field(default_factory=dict)  # set by the viewer: why a feature is left out, by title
+    unusable_models: set[str] = field(default_factory=set)  # the `model` of each of those features
 
     @property
     def key(self) -> str:
@@ -227,6 +228,10 @@ class VideoItem:
             self.fps = self.fps or source.fps or None
             self.seconds = max(self.seconds, source.duration_seconds or 0)
             self.has_duration |= bool(source.fps and source.duration_seconds)
+
+    def mark_unusable(self, item: FeatureItem, reason: str) -> None:
+        self.unusable[item.title] = reason
+        self.unusable_models.add(item.model)
 
     def limit_end(self, start: float, end: float) -> float:
         """Clamp the end of a time range to the video's duration. The last time step may extend beyond the video."""

@@ -20,7 +20,7 @@ from ...errors import SettingsError, short_repr
 from ...inputs.segment_tables import parse_names, type_columns
 from ...inputs.tables.cells import TableRow, has_media_suffix, parse_time_pair, try_parse_time
 from ...inputs.tables.column_mapping import format_columns
-from ...inputs.tables.table_readers import read_limited_text, read_text_table
+from ...inputs.tables.table_readers import is_unnamed_column, read_limited_text, read_text_table
 from ...inputs.tables.table_summary import log_query_table
 from ...media.video_spec import Video
 from ...messages import Message, Setting
@@ -38,7 +38,6 @@ INSTANT_SECONDS = 0.001  # the length of a moment that is given as a single time
 FILE_KEYS = {"query": "text", "text": "text", "image": "image", "like": "like", "said": "said"}
 MAX_BINARY_ID_BYTES = 64  # longer binary cells are files, and not UUIDs or hashes
 MAX_COPIED_CHARACTERS = 100_000  # more than an embedding, and less than a second of audio samples
-UNNAMED_COLUMN = re.compile(r"(column \d+)?")  # as `read_text_table` calls it
 
 
 @dataclass(frozen=True, eq=False)
@@ -117,7 +116,7 @@ def _read_further_cells(rows: Sequence[TableRow]) -> tuple[list[dict[str, Any]],
     Every format must be able to save the hits, so dates and columns of mixed types become text.
     """
     all_names = dict.fromkeys(name for row in rows for name in row.cells)
-    names = [name for name in all_names if name not in FILE_KEYS and not UNNAMED_COLUMN.fullmatch(name)]
+    names = [name for name in all_names if name not in FILE_KEYS and not is_unnamed_column(name)]
     records: list[dict[str, Any]] = [{name: row.cells.get(name) for name in names} for row in rows]
     is_untyped = bool(rows[0].separator)  # CSV or .xlsx
     for record in records:

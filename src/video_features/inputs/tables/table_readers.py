@@ -169,6 +169,11 @@ def _read_below_header(
     raise SettingsError(f"expected JSON, or a header with {' or '.join(columns)}, found {short_repr(skipped[0])}")
 
 
+def is_unnamed_column(name: str) -> bool:
+    """Return whether a column of `read_text_table` has no name in the table's header."""
+    return re.fullmatch(r"(column \d+)?", name) is not None
+
+
 def _read_free_text_rows(
     header: _Header, lines: NumberedLines, columns: Collection[str], *, strict: bool
 ) -> Iterator[TableRow]:

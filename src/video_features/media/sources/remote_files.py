@@ -294,13 +294,19 @@ def _describe_response_error(error: aiohttp.ClientResponseError, url: str) -> st
     return _describe_http_error(error.status)
 
 
-def _describe_proxy(url: str) -> str:
-    """Return `the proxy HOST:PORT`, or "" for a direct connection."""
+def _find_proxy_host(url: str) -> str:
+    """Return the proxy's `HOST:PORT`, or "" for a direct connection."""
     with suppress(ValueError):  # an invalid proxy URL, which is the error being described
         proxy = get_proxy(url)
         if proxy is not None:
-            return f"the proxy {url_host(proxy.geturl())}"
+            return url_host(proxy.geturl())
     return ""
+
+
+def _describe_proxy(url: str) -> str:
+    """Return `the proxy HOST:PORT`, or "" for a direct connection."""
+    host = _find_proxy_host(url)
+    return f"the proxy {host}" if host else ""
 
 
 def _describe_connection_error(error: aiohttp.ClientConnectorError, url: str) -> str:
@@ -310,7 +316,7 @@ def _describe_connection_error(error: aiohttp.ClientConnectorError, url: str) ->
     if is_certificate_error(error):
         return f"the certificate of {server} is not trusted ({format_exception(cause)}); {CERTIFICATE_ADVICE}"
     is_dns_error = isinstance(cause, socket.gaierror) or "DNS" in type(error).__name__
-    if is_dns_error and _describe_proxy(url).startswith(f"the proxy {error.host}"):
+    if is_dns_error and _find_proxy_host(url).startswith(error.host):
         return f"the proxy {error.host} cannot be found ({cause.strerror or format_exception(cause)})"
     if "Proxy" in type(error).__name__:
         if isinstance(cause, ConnectionRefusedError):  # on Windows, `os.strerror` has no text for socket errors

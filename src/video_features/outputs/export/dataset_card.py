@@ -81,6 +81,29 @@ class FeatureGroup:
         return " ".join(name for name in (self.provenance.feature, self.provenance.model_name) if name)
 
 
+@dataclass(frozen=True)
+class DatasetCard:
+    """A generated README.md.
+
+    Attributes:
+        metadata: The YAML front matter.
+        description: The features, and code that loads them, between the comments of `_wrap_in_markers`.
+        model_titles: The `title` of each `FeatureGroup`. Config names are derived from them.
+    """
+
+    metadata: dict[str, Any]
+    title: str
+    description: str
+    model_titles: list[str]
+
+    @property
+    def body(self) -> str:
+        return f"# {self.title}\n\n{self.description}"
+
+    def render(self) -> str:
+        return f"---\n{_dump_front_matter(self.metadata)}---\n{self.body}"
+
+
 def list_lance_datasets(groups: Iterable[FeatureGroup]) -> dict[str, Path]:
     """Return {folder on the Hub: local folder}."""
     datasets = {}
@@ -91,8 +114,7 @@ def list_lance_datasets(groups: Iterable[FeatureGroup]) -> dict[str, Path]:
     return datasets
 
 
-def render_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) -> str:
-    """Return the text of README.md: YAML front matter, a description of the features, and code that loads them."""
+def build_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) -> DatasetCard:
     # The template puts `loading` in a code block. Each example that is prepended ends its block and opens the next.
     loading = LOADING_EXAMPLE
     metadata: dict[str, Any] = {"tags": ["video_features"]}
@@ -114,27 +136,25 @@ def render_dataset_card(repo_id: str, groups: list[FeatureGroup], folder: Path) 
         made_by="\n".join(_render_provenance(group) for group in groups),
         loading=loading,
     )
-    return f"---\n{_dump_front_matter(metadata)}---\n# {repo_id.partition('/')[2]}\n\n{_wrap_in_markers(description)}"
+    model_titles = [group.title for group in groups]
+    return DatasetCard(metadata, repo_id.partition("/")[2], _wrap_in_markers(description), model_titles)
 
 
-def merge_cards(card: str, new: str) -> str:
+def merge_cards(card: str, new: DatasetCard) -> str:
     """Merge the generated card `new` into `card`. Raises yaml.YAMLError if the front matter of `card` is invalid."""
     metadata, text = _split_front_matter(card)
-    new_metadata, new_text = _split_front_matter(new)
     tags = _ensure_list(metadata.get("tags"))
-    metadata["tags"] = tags + [tag for tag in new_metadata["tags"] if tag not in tags]
-    # The generated card has one heading per model. Config names are derived from these headings.
-    titles = re.findall("^### (.*)", INVALID_CONFIG_CHARS.sub("_", new_text), re.M)
+    metadata["tags"] = tags + [tag for tag in new.metadata["tags"] if tag not in tags]
+    titles = [INVALID_CONFIG_CHARS.sub("_", title) for title in new.model_titles]
     configs = _ensure_list(metadata.get("configs"))
-    metadata["configs"] = _merge_configs(configs, new_metadata.get("configs", []), titles)
+    metadata["configs"] = _merge_configs(configs, new.metadata.get("configs", []), titles)
     if not metadata["configs"]:
         del metadata["configs"]
-    front_matter = f"---\n{_dump_front_matter(metadata)}---\n"
-    if "\r\n" in card:
-        front_matter, new_text = front_matter.replace("\n", "\r\n"), new_text.replace("\n", "\r\n")
+    line_end = "\r\n" if "\r\n" in card else "\n"
+    front_matter = f"---\n{_dump_front_matter(metadata)}---\n".replace("\n", line_end)
     if not text.strip():
-        return front_matter + new_text
-    return front_matter + _replace_description(text, new_text)
+        return front_matter + new.body.replace("\n", line_end)
+    return front_matter + _replace_description(text, new.description.replace("\n", line_end), line_end)
 
 
 def _group_parquet_files(groups: Iterable[FeatureGroup], folder: Path, target: str) -> dict[str, list[str]]:
@@ -227,18 +247,17 @@ def _hash_words(text: str) -> str:
     return short_hash(" ".join(text.split()), 8)
 
 
-def _replace_description(text: str, new: str) -> str:
-    """Put the description of the card `new` into `text`. The old description is removed unless it was edited."""
+def _replace_description(text: str, description: str, line_end: str) -> str:
+    """Put a new description into `text`. The old description is removed unless it was edited."""
     begin = MARKER_PATTERN.search(text)
     if begin is None:
-        return text + new.removeprefix(new.splitlines()[0])  # without the title
+        return text + 2 * line_end + description
     rest = text[begin.end() :]
     # The end marker may have been deleted, so find the end of the old description by its hash.
     old_hash = begin[1]
     line_ends = (line.end() for line in re.finditer("\n", rest))
     old_length = next((end for end in line_ends if _hash_words(rest[:end]) == old_hash), 0)
-    new_description = new[new.index("<!--") :]
-    return text[: begin.start()] + new_description + MARKER_PATTERN.sub("", rest[old_length:])
+    return text[: begin.start()] + description + MARKER_PATTERN.sub("", rest[old_length:])
 
 
 def _merge_configs(existing: list[Any], generated: list[dict[str, Any]], titles: list[str]) -> list[Any]:

@@ -24,7 +24,14 @@ from ..file_names import get_model_folder
 from ..provenance import OutputMetadata, Provenance
 from ..readers.index import OutputIndex, load_index
 from ..readers.videos.saved_videos import SavedVideo
-from .dataset_card import DESCRIPTION_TEMPLATE, FeatureGroup, list_lance_datasets, merge_cards, render_dataset_card
+from .dataset_card import (
+    DESCRIPTION_TEMPLATE,
+    DatasetCard,
+    FeatureGroup,
+    build_dataset_card,
+    list_lance_datasets,
+    merge_cards,
+)
 from .hub_upload import CARD_NAME, HubDataset, check_hub_limits
 from .public_files import OutputFile, check_lance_indexes
 from .public_metadata import PublicPaths, to_public_json
@@ -94,22 +101,22 @@ def push(folder: str | PathLike[str], target: str, *, dry_run: bool = False) -> 
         for shape in group.shapes.values()
     )
     check_hub_limits(root, files, pack_as="webdataset" if has_flow else "parquet", target=target)
-    card = render_dataset_card(repo_id, groups, root)
-    if not dry_run:
-        write_cache_entry(roots_file, roots_key, json.dumps(paths.roots))
-        card = _upload(repo_id, card, files, paths)
-    return card, list(files)
+    card = build_dataset_card(repo_id, groups, root)
+    if dry_run:
+        return card.render(), list(files)
+    write_cache_entry(roots_file, roots_key, json.dumps(paths.roots))
+    return _upload(repo_id, card, files, paths), list(files)
 
 
-def _upload(repo_id: str, card: str, files: Mapping[str, OutputFile], paths: PublicPaths) -> str:
+def _upload(repo_id: str, card: DatasetCard, files: Mapping[str, OutputFile], paths: PublicPaths) -> str:
     """Upload the files, then the card that refers to them. Returns the card, merged with the existing card."""
     url = f"hf://datasets/{repo_id}"
     try:
         dataset = HubDataset(repo_id)
         merge_cards(dataset.read_card(), card)  # fail before uploading anything
         dataset.upload(files, paths)
-        card = merge_cards(dataset.read_card(), card)  # the card may have been edited during a long upload
-        dataset.write_card(card)
+        text = merge_cards(dataset.read_card(), card)  # the card may have been edited during a long upload
+        dataset.write_card(text)
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         cause = f"expected README.md in UTF-8, with metadata in YAML ({one_line_message(error)})"
         editor = f"https://huggingface.co/datasets/{repo_id}/edit/main/README.md"
@@ -120,12 +127,12 @@ def _upload(repo_id: str, card: str, files: Mapping[str, OutputFile], paths: Pub
         cause = one_line_message(error)
         raise OutputError(f"{url}: cannot be written ({cause}); rerun the command to resume the upload") from error
     opening_line = DESCRIPTION_TEMPLATE.splitlines()[0]
-    has_several_descriptions = card.count(opening_line) > 1
+    has_several_descriptions = text.count(opening_line) > 1
     if has_several_descriptions:
         log.warning(
             "%s: README.md keeps a previous description that may have been edited; delete what is outdated", url
         )
-    return card
+    return text
 
 
 def _group_by_provenance(index: OutputIndex, folder: Path, paths: PublicPaths) -> list[FeatureGroup]:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Any
 
-from ...errors import MediaError, failure_reason
+from ...errors import MediaError, failure_reason, strip_location
 from ...extraction import ExtractorCore
 from ...extraction.stream import count_embeddings
 from ...inputs.tasks import Task
@@ -58,7 +58,7 @@ def find_decoding_defect(probe: VideoProbe, metadata: Mapping[str, Any]) -> str 
             return None
     except MediaError as error:  # the video is rejected today, for example because it is encrypted
         path = probe.task.video.shown
-        return failure_reason(error, path).removeprefix(f"{path}: ")
+        return str(strip_location(failure_reason(error, path), path))
     except Exception:  # no evidence of a defect
         return None
 

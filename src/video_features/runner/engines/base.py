@@ -11,6 +11,7 @@ from typing import Protocol
 from ...inputs.tasks import Task
 from ...results import Outcome
 from ...runtimes.conversion_status import ConversionEvent
+from ...runtimes.devices import DeviceLabel
 
 MAX_WAIT_SECONDS = 0.5  # longest single wait: on some systems, waiting for a thread blocks Ctrl-C
 SHUTDOWN_SECONDS = 10.0  # grace period before a worker is killed
@@ -47,8 +48,8 @@ class Observer:
     def logged(self, message: str) -> None:
         """A worker has logged a step, such as `Loading resnet50 on CPU (8 cores) with OpenVINO`."""
 
-    def ready(self, worker: str, device: str) -> None:
-        """A worker has loaded its models. `device` is a description, such as `CPU (8 cores)`."""
+    def ready(self, worker: str, device: DeviceLabel) -> None:
+        """A worker has loaded its models."""
 
     def converting(self, event: ConversionEvent) -> None:
         """A worker process has started or ended a conversion to OpenVINO."""

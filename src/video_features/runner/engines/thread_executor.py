@@ -13,7 +13,7 @@ from ...errors import VideoFeaturesError, escape_unprintable
 from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ...runtimes.conversion_status import MAX_CONVERSION_SECONDS, get_last_advance, is_converting
-from ...runtimes.devices import Device, describe_device
+from ...runtimes.devices import Device, get_device_label
 from ..video_processor import VideoProcessor
 from .base import MAX_WAIT_SECONDS, Completed, Observer
 from .worker_loop import (
@@ -58,7 +58,7 @@ class ThreadExecutor:
     def submit(self, task: Task) -> None:
         self._processor.load(self._device)  # lazily, because every video may be done already
         if self._thread is None:
-            self._observer.ready(str(self._device), describe_device(self._device))
+            self._observer.ready(str(self._device), get_device_label(self._device))
             self._thread = threading.Thread(target=self._serve, name="reader", daemon=True)
             self._thread.start()
         self._tasks.append(task)

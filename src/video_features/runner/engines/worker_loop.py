@@ -49,7 +49,14 @@ from ...inputs.tasks import Task
 from ...messages import Hint, Message
 from ...results import Outcome
 from ...runtimes.conversion_status import ConversionEvent, PassAdvanced, set_conversion_listener
-from ...runtimes.devices import Device, available_devices, choose_device, describe_device, is_out_of_memory
+from ...runtimes.devices import (
+    Device,
+    DeviceLabel,
+    available_devices,
+    choose_device,
+    get_device_label,
+    is_out_of_memory,
+)
 from ...runtimes.gpu_allocator import configure_allocator, get_peak_gpu_bytes, limit_allocator
 from ...runtimes.memory_budget import get_memory_budget, get_peak_host_bytes
 from ...runtimes.thread_pools import set_num_cores
@@ -109,7 +116,7 @@ class ProbeDone:
 
 @dataclass(frozen=True)
 class ModelsLoaded:
-    device: str  # a description, such as "CPU (8 cores)"
+    device: DeviceLabel
 
 
 @dataclass(frozen=True)
@@ -235,7 +242,7 @@ def run_worker_process(connection: Connection, parent: Connection, is_verbose: b
             lacked_gpu_memory = any(map(is_out_of_memory, iter_causes(error)))
             channel.send(StartFailed(_to_start_error(error, request.device), lacked_gpu_memory))
             return
-        channel.send(ModelsLoaded(describe_device(device)))
+        channel.send(ModelsLoaded(get_device_label(device)))
         run_worker_loop(processor, partial(_receive_task, channel, device), partial(_send, channel))
 
 

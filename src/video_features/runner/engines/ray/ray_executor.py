@@ -22,6 +22,7 @@ from ...._utils.logs import is_verbose, log_traceback
 from ....errors import VideoFeaturesError, escape_unprintable
 from ....inputs.tasks import Task
 from ....messages import Message, to_message
+from ....runtimes.devices import DeviceLabel
 from ...video_processor import WorkerConfig
 from ..base import SHUTDOWN_SECONDS, Observer
 from ..retries import Worker
@@ -163,7 +164,7 @@ class RayExecutor(WorkerPool[WorkerHandle]):
         """Request as many workers as fit on the cluster, at least one. Ray starts each when resources are free."""
         if self._actor_class is None:  # the first call: connect, and define the actor
             self._has_connected = connect_to_cluster(self._ray, self._config.run.address)
-            self._observer.ready("ray", "Ray cluster")
+            self._observer.ready("ray", DeviceLabel("Ray cluster"))
             cpus, gpus = get_worker_resources(self._config.run, self._nodes())
             # Two concurrent calls, so that `stop` can interrupt a bundle.
             options = {"num_cpus": cpus, "num_gpus": gpus, "max_restarts": MAX_STARTS - 1, "max_concurrency": 2}
