@@ -13,7 +13,6 @@ the log, because each output's `counts_as` names the version that the output is 
 from __future__ import annotations
 
 import json
-import logging
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property
@@ -21,10 +20,9 @@ from typing import Any
 
 from ..storage import Storage
 from ..storage.atomic_write import short_hash
+from ..storage.json_lines import iter_json_lines
 from .provenance import Provenance
 from .stored_texts import Configuration, WeightsName
-
-log = logging.getLogger(__name__)
 
 VERSIONS_LOG = ".video_features/code_versions"
 # How a class or a module is hashed. Releases up to 0.15 used scheme 1. The scheme does not affect model files.
@@ -147,13 +145,7 @@ class CodeVersions:
 
     @cached_property
     def links(self) -> list[VersionLink]:
-        links = []
-        for line in self._storage.read_appended(VERSIONS_LOG, 0).splitlines():
-            try:
-                links.append(VersionLink(**json.loads(line)))
-            except (ValueError, TypeError) as error:  # a killed process left an incomplete line
-                log.debug("Ignoring a line of %s: %s", VERSIONS_LOG, error)
-        return links
+        return list(iter_json_lines(self._storage, VERSIONS_LOG, lambda values: VersionLink(**values)))
 
     def save(self, link: VersionLink) -> None:
         """Append a link. Raises WriteError."""

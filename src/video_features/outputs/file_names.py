@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
-from itertools import permutations
+from itertools import permutations, takewhile
 from pathlib import Path, PureWindowsPath
 
 from ..errors import LongNameError, OutputError
@@ -185,11 +185,22 @@ def list_qualified_names(name: str, address: str, max_depth: int) -> list[str]:
     return [*qualified, f"{name}-{short_hash(address, DIGEST_DIGITS)}"]
 
 
+def list_parent_folders(address: str) -> tuple[str, ...]:
+    """Return the folders of a path or URL, without its root. Both kinds of slash separate them."""
+    return PureWindowsPath(address).parts[1:-1]
+
+
+def get_common_folders(paths: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
+    """Return the folders with which all of these split paths start."""
+    levels = zip(*paths, strict=False)
+    return tuple(names[0] for names in takewhile(lambda names: len(set(names)) == 1, levels))
+
+
 def qualify_name(name: str, address: str, depth: int) -> str:
     """Return an output name that starts with up to `depth` parent folders of its video."""
     if depth == 0:
         return name
-    folders = [folder.lstrip(".") or "_" for folder in PureWindowsPath(address).parts[1:-1]]  # with both separators
+    folders = [folder.lstrip(".") or "_" for folder in list_parent_folders(address)]
     return posixpath.join(*folders[-depth:], name)
 
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from ..errors import OutputError
 from ..storage import Storage
+from ..storage.json_lines import iter_json_lines
 from .provenance import SourceMetadata
 
 log = logging.getLogger(__name__)
@@ -65,15 +65,15 @@ class LegacyFingerprints:
 
     def _read(self) -> dict[FileState, tuple[str, str | None]]:
         """Return {(path, size, modification time): (partial hash, SHA-256)} from the output folder's log."""
-        digests = {}
-        content = b""
-        if self._storage is not None:
-            try:
-                content = self._storage.read_appended(FINGERPRINTS_LOG, 0)
-            except (OSError, OutputError) as error:
-                log.debug("Comparing legacy outputs without fingerprints, because their log cannot be read: %s", error)
-        for line in content.splitlines():
-            with suppress(ValueError, TypeError):  # a killed process left an incomplete line
-                path, size, modified, sample_digest, sha256 = json.loads(line)
-                digests[path, size, modified] = sample_digest, sha256
-        return digests
+        if self._storage is None:
+            return {}
+        try:
+            return dict(iter_json_lines(self._storage, FINGERPRINTS_LOG, _to_entry))
+        except (OSError, OutputError) as error:
+            log.debug("Comparing legacy outputs without fingerprints, because their log cannot be read: %s", error)
+            return {}
+
+
+def _to_entry(values: list[Any]) -> tuple[FileState, tuple[str, str | None]]:
+    path, size, modified, sample_digest, sha256 = values
+    return (path, size, modified), (sample_digest, sha256)

@@ -13,6 +13,7 @@ from typing import Any
 
 from ..errors import OutputError, WriteError
 from ..storage import Storage
+from ..storage.json_lines import iter_json_lines
 from .provenance import SourceMetadata
 from .readers.caching.catalog_entry import CatalogEntry
 
@@ -68,14 +69,13 @@ class VerdictLog:
         if self._storage is None:
             return answers
         try:
-            content = self._storage.read_appended(VERDICTS_LOG, 0)
+            for question, subject, answer in iter_json_lines(self._storage, VERDICTS_LOG, _to_verdict):
+                answers[question][subject] = answer
         except (OSError, OutputError) as error:
             log.debug("Checking the saved outputs again, because %s cannot be read: %s", VERDICTS_LOG, error)
-            return answers
-        for line in content.decode(errors="replace").splitlines():
-            try:
-                question, subject, answer = json.loads(line)
-                answers[question][subject] = answer
-            except (ValueError, TypeError) as error:  # a killed process left an incomplete line
-                log.debug("Ignoring a line of %s: %s", VERDICTS_LOG, error)
         return answers
+
+
+def _to_verdict(values: list[Any]) -> tuple[str, str, Any]:
+    question, subject, answer = values
+    return str(question), str(subject), answer

@@ -18,7 +18,6 @@ Vectors = npt.NDArray[np.float32]
 SHOTS = "shots"
 SPEECH = "speech"
 CAPTION = "caption"
-ASK = "ask"
 TRUNCATED_MEASURE = "caption_truncated"  # the only measure of `caption`
 SENTENCES = "sentences"
 BOX, KEYPOINTS = "box", "keypoints"

@@ -13,12 +13,12 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from itertools import takewhile
 from typing import Any
 
 from ...media.sources.image_folders import is_series_path
 from ...storage.atomic_write import short_hash
 from ...storage.paths.locations import display_location, is_absolute_anywhere, is_remote
+from ..file_names import get_common_folders
 from ..provenance import IN_MEMORY_SOURCE
 from ..readers.base import SavedOutput
 
@@ -76,8 +76,7 @@ class PublicPaths:
             if self._find_root(path) == len(self.roots):
                 incomplete.add(place)
         for place in sorted(incomplete, key=lambda place: (-len(place), place)):  # `/` contains the other places
-            levels = zip(*folders[place], strict=False)
-            self.roots.append(tuple(names[0] for names in takewhile(lambda names: len(set(names)) == 1, levels)))
+            self.roots.append(get_common_folders(folders[place]))
 
     def _find_root(self, path: str) -> int:
         """Return the position of the first root that contains a path, or else the number of roots."""

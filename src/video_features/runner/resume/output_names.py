@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property
-from itertools import pairwise, takewhile
+from itertools import pairwise
 from pathlib import Path, PurePosixPath, PureWindowsPath
 
 from ...errors import escape_unprintable
@@ -19,7 +19,14 @@ from ...media.sources.image_folders import is_series_path
 from ...media.sources.image_series import NUMBER_FIELD
 from ...media.video_spec import Video
 from ...messages import Hint, Message, either
-from ...outputs.file_names import DIGEST_DIGITS, get_colliding_names, list_qualified_names, qualify_name
+from ...outputs.file_names import (
+    DIGEST_DIGITS,
+    get_colliding_names,
+    get_common_folders,
+    list_parent_folders,
+    list_qualified_names,
+    qualify_name,
+)
 from ...outputs.readers.videos.name_origins import find_given_id
 from ...outputs.readers.videos.relation import Relation, compare_contents
 from ...outputs.readers.videos.saved_videos import SavedSource
@@ -85,7 +92,7 @@ class OutputNames:
             files = list(filter(_is_named_after_file, videos))
             if self._run.recursive and all(self._find_parent(video.path) is not None for video in files):
                 continue
-            folders = (_split_folder(canonical_location(video.path)) for video in files)
+            folders = (list_parent_folders(canonical_location(video.path)) for video in files)
             if any(folder != other for folder, other in pairwise(folders)):
                 return True
         return False
@@ -156,7 +163,7 @@ class OutputNames:
         assert task.identity is not None
         if not self._list_depth:
             return 0
-        num_own_folders = len(_split_folder(task.identity.address)) - self._num_common_folders
+        num_own_folders = len(list_parent_folders(task.identity.address)) - self._num_common_folders
         return max(0, min(self._list_depth, num_own_folders))
 
     @cached_property
@@ -165,9 +172,8 @@ class OutputNames:
 
     @cached_property
     def _num_common_folders(self) -> int:
-        folders = {_split_folder(get_address(video.path)) for video in self._listed_files}
-        levels = zip(*folders, strict=False)
-        return len(list(takewhile(lambda names: len(set(names)) == 1, levels)))
+        folders = {list_parent_folders(get_address(video.path)) for video in self._listed_files}
+        return len(get_common_folders(folders))
 
     @cached_property
     def _list_depth(self) -> int:
@@ -178,7 +184,7 @@ class OutputNames:
         namesakes = {
             (name, get_address(video.path)) for name, video in zip(names, videos, strict=True) if name_counts[name] > 1
         }
-        max_depth = max((len(_split_folder(address)) for _, address in namesakes), default=0)
+        max_depth = max((len(list_parent_folders(address)) for _, address in namesakes), default=0)
 
         def count_names(depth: int) -> int:
             return len({qualify_name(name, address, depth).casefold() for name, address in namesakes})
@@ -357,8 +363,3 @@ def _is_named_after_file(video: Video) -> bool:
     if video.id is not None or video.is_in_memory or is_http_url(video.path) or is_series_path(video.path):
         return False
     return get_holding_file(video.path) == video.path
-
-
-def _split_folder(address: str) -> tuple[str, ...]:
-    """Return the folders of a path or URL that `qualify_name` can use."""
-    return PureWindowsPath(address).parts[1:-1]
