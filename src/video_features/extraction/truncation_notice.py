@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from ..messages import Hint, Message
+from ..model_info.feature_traits import get_traits
 from ..results import Features
-from ..results.vectors import CAPTION, TRUNCATED_MEASURE
+from ..results.vectors import TRUNCATED_MEASURE
 
 
 def count_truncated(features: Features) -> int:
     """Return how many captions were cut off. For any other feature, a user's `caption` too, that is 0."""
-    if features.feature != CAPTION or features.record.get("measures") != [TRUNCATED_MEASURE]:
+    if not get_traits(features.feature).writes_captions or features.record.get("measures") != [TRUNCATED_MEASURE]:
         return 0
     return int(features.measures[TRUNCATED_MEASURE].sum())
 

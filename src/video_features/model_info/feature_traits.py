@@ -22,9 +22,11 @@ class FeatureTraits:
         finds_words: Each time step is a spoken word.
         measures_quality: The array's columns are the quality measures.
         prompts_chat_model: The outputs are a chat model's texts or answers. A user's model may have the family's name.
+        writes_captions: Each time step has a chat model's text, and a measure that flags it as cut off.
         has_normalized_models: Some of its models return embeddings of unit length without `normalize`.
         encodes_hub_models: `model_name` is an encoder's repository on the Hugging Face Hub, or its folder.
         library_config: The config file of a folder that the family's library has saved, such as timm or open_clip.
+        extra_clip_frames: How many frames a clip needs in addition to `stack_size`.
         fixed_size_reason: Why a visual family has no `resize` and `crop_size`.
     """
 
@@ -32,15 +34,22 @@ class FeatureTraits:
     finds_words: bool = False
     measures_quality: bool = False
     prompts_chat_model: bool = False
+    writes_captions: bool = False
     has_normalized_models: bool = False
     encodes_hub_models: bool = False
     library_config: str = ""
+    extra_clip_frames: int = 0
     fixed_size_reason: str = ""
 
     @property
     def is_measurement(self) -> bool:
         """Whether the family's array holds measurements instead of embeddings."""
         return self.finds_shots or self.finds_words or self.measures_quality
+
+    @property
+    def may_need_no_runtime(self) -> bool:
+        """Whether the family has no model, or may ask a server."""
+        return self.measures_quality or self.prompts_chat_model
 
     @property
     def finds_segments(self) -> bool:
@@ -51,11 +60,12 @@ class FeatureTraits:
 _FLOW = FeatureTraits(fixed_size_reason=Message("it computes the flow of whole frames, whose size {side_size} sets"))
 TRAITS = {
     "ask": FeatureTraits(prompts_chat_model=True),
-    "caption": FeatureTraits(prompts_chat_model=True),
+    "caption": FeatureTraits(prompts_chat_model=True, writes_captions=True),
     "clip": FeatureTraits(library_config="open_clip_config.json"),
     "hf_audio": FeatureTraits(encodes_hub_models=True, has_normalized_models=True),
     "hf_image": FeatureTraits(encodes_hub_models=True),
     "hf_video": FeatureTraits(encodes_hub_models=True, has_normalized_models=True),
+    "i3d": FeatureTraits(extra_clip_frames=1),  # for the flow of the last frame
     "pe_av": FeatureTraits(encodes_hub_models=True),
     "embeddinggemma": FeatureTraits(
         encodes_hub_models=True,

@@ -13,6 +13,8 @@ from fnmatch import fnmatchcase
 from fractions import Fraction
 from typing import Any, Final
 
+from .feature_traits import get_traits
+
 AUTO_STEP: Final = "auto"
 MAX_DROPPED_SHARE = Fraction(1, 5)  # of a video, with tail="auto"
 RATE_TOLERANCE = Fraction(1, 20)  # 29.97 fps counts as 30, and so does the average rate of a phone's video
@@ -116,6 +118,5 @@ def may_gain_final_clip(feature: str, settings: Mapping[str, Any], source_fps: f
     else:
         frame_step = get_effective_settings(feature, settings, source_fps).get("frame_step") or 1
         num_frames = math.ceil(round(seconds * source_fps) / frame_step)
-    if feature == "i3d":  # each clip has one more frame, for its flow
-        size += 1
+    size += get_traits(feature).extra_clip_frames
     return bool(step <= size <= num_frames and (num_frames - size) % step > MAX_DROPPED_SHARE * num_frames)

@@ -6,12 +6,39 @@ Similar checks are in `runner.corrections`. These are here because `compare` nee
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 PWC_WARP_REVISION = 3  # the first revision in which PWC-Net always aligns corners
 PYTORCH_I3D_REVISION = 4  # the first revision in which the names in an I3D checkpoint select its padding and epsilon
 TENCROP_TAIL_REVISION = 4  # the first revision in which the recipe ucfcrime-i3d-tencrop pads the last clip
 RAW_STREAM_REVISION = 10  # the first revision in which raw H.264 and HEVC without a frame rate keep their times
+
+
+class RecordingChange(NamedTuple):
+    """A setting that is recorded in another way since a revision. `runner.corrections` checks the older outputs.
+
+    Attributes:
+        required_settings: The values that the newer output's settings must have for the change to apply.
+    """
+
+    setting: str
+    revision: int
+    feature: str
+    required_settings: Mapping[str, Any]
+
+    def applies_to(self, feature: str, settings: Mapping[str, Any]) -> bool:
+        has_values = all(settings.get(name) == value for name, value in self.required_settings.items())
+        return feature == self.feature and has_values
+
+
+PADDED_TENCROP = RecordingChange(
+    "tail", TENCROP_TAIL_REVISION, "i3d_resnet50", {"stack_size": 16, "step_size": 16, "crops": 10, "tail": "pad"}
+)
+RECORDING_CHANGES = (
+    # `configuration` records that the user gave the default epsilon explicitly for a pytorch-i3d checkpoint.
+    RecordingChange("configuration", PYTORCH_I3D_REVISION, "i3d", {}),
+    PADDED_TENCROP,
+)
 
 
 def has_legacy_i3d_padding(feature: str, settings: Mapping[str, Any]) -> bool:
@@ -29,9 +56,3 @@ def has_legacy_pwc_warp(stream_keys: Collection[str], settings: Mapping[str, Any
     Those revisions warped with `align_corners=True` only for I3D with `preprocessing="ffmpeg"`.
     """
     return "pwc" in stream_keys and settings.get("preprocessing") != "ffmpeg"
-
-
-def is_padded_tencrop(feature: str, settings: Mapping[str, Any]) -> bool:
-    """Whether the settings match ucfcrime-i3d-tencrop, which pads the last clip since TENCROP_TAIL_REVISION."""
-    recipe = {"stack_size": 16, "step_size": 16, "crops": 10, "tail": "pad"}
-    return feature == "i3d_resnet50" and all(settings.get(name) == value for name, value in recipe.items())

@@ -9,9 +9,10 @@ from fractions import Fraction
 from ..analysis.search.folder_items import FeatureItem, VideoItem
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment
+from ..results.vectors import SEGMENTING_FEATURES
 
 WHOLE_VIDEO = (Segment(),)
-DETECTED_SEGMENTS = ("shots", "sentences")  # unlike a table, these settings select nothing beforehand
+DETECTED_SEGMENTS = tuple(SEGMENTING_FEATURES)  # unlike a table, these settings select nothing beforehand
 
 
 def list_extracted_ranges(video: VideoItem) -> tuple[Segment, ...]:

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import NamedTuple
 
-from ...model_info.trained_inputs import get_effective_settings, may_gain_final_clip, may_have_dropped_tail
+from ...model_info.trained_inputs import get_effective_settings
 from ..provenance import Provenance
 from ..readers.caching.catalog_entry import CatalogEntry
 from ..verdict_log import VerdictLog
 from .decoding import DecodingChange, OpenVideo
 from .differences import Difference, diff
+from .final_clips import TAIL, has_same_final_clips
 from .policies import Policy
 
 
@@ -83,29 +84,6 @@ class Comparer:
                 for provenance in (saved, self.wanted)
             )
             self._ineffective[key] = {name for name in one | two if one.get(name) == two.get(name)}
-        if self._adds_no_clip(entry):
-            return self._ineffective[key] | {"tail"}
+        if has_same_final_clips(entry, self.wanted):
+            return self._ineffective[key] | {TAIL}
         return self._ineffective[key]
-
-    def _adds_no_clip(self, entry: CatalogEntry) -> bool:
-        settings = entry.kind.provenance.settings
-        if {settings.get("tail"), self.wanted.settings.get("tail")} == {"auto", "drop"}:
-            feature, fps = self.wanted.feature, entry.get_source_field("fps")
-            durations = _list_durations(entry)
-            return bool(durations) and not any(may_gain_final_clip(feature, settings, fps, one) for one in durations)
-        is_padded_now = settings.get("tail") == "drop" and self.wanted.settings.get("tail") == "pad"
-        if not is_padded_now or entry.segment_key or not entry.kind.step_shapes:
-            return False
-        return not may_have_dropped_tail(settings, entry.num_steps, entry.get_source_field("duration_seconds"))
-
-
-def _list_durations(entry: CatalogEntry) -> list[float]:
-    """Return the seconds of each part of a video that got its own clips, or nothing if they are unknown."""
-    segments = entry.get_source_field("segments")
-    if segments:
-        return [end - start for start, end in segments]
-    end = entry.get_source_field("duration_seconds")
-    if end is None:
-        return []
-    segment = entry.to_metadata().source.segment if entry.segment_key else None
-    return [end] if segment is None else [min(end, float(segment.end or end)) - float(segment.start)]

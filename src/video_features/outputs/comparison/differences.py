@@ -14,7 +14,7 @@ from ...results.vectors import SHOTS, SPEECH
 from ...settings.shared import Effect, get_effect
 from ...storage.file_versions import is_unchanged
 from ..code_versions import agree_across_schemes, list_equivalent_settings, signatures_agree
-from ..legacy_revisions import PYTORCH_I3D_REVISION, TENCROP_TAIL_REVISION, is_padded_tencrop
+from ..legacy_revisions import RECORDING_CHANGES
 from ..metadata_format import get_former_defaults
 from ..provenance import OutputMetadata, Provenance
 from ..stored_texts import ContentKind, WeightsName, get_content_kind
@@ -134,13 +134,11 @@ def _is_table(segments: object) -> bool:
 def _list_legacy_equivalents(first: Provenance, other: Provenance) -> list[str]:
     """Return the settings that older releases recorded in another way. `runner.corrections` checks their values."""
     older, newer = sorted([first, other], key=lambda provenance: provenance.revision)
-    names = []
-    # `configuration` records that the user gave the default epsilon explicitly for a pytorch-i3d checkpoint.
-    if older.feature == "i3d" and older.revision < PYTORCH_I3D_REVISION <= newer.revision:
-        names.append("configuration")
-    if older.revision < TENCROP_TAIL_REVISION <= newer.revision and is_padded_tencrop(newer.feature, newer.settings):
-        names.append("tail")
-    return names
+    return [
+        change.setting
+        for change in RECORDING_CHANGES
+        if older.revision < change.revision <= newer.revision and change.applies_to(newer.feature, newer.settings)
+    ]
 
 
 def _get_omitted_defaults(provenance: Provenance) -> dict[str, Any]:

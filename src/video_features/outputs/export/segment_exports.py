@@ -25,7 +25,7 @@ from ...messages import Hint, Message, name_choices, to_message
 from ...model_info.feature_traits import get_traits
 from ...results import Features, LazyFeatures, Outcome
 from ...results.transcript import Phrase, get_words, make_phrase, split_cues, split_sentences
-from ...results.vectors import CAPTION, SHOTS, SPEECH, TRUNCATED_MEASURE
+from ...results.vectors import SHOTS, SPEECH, TRUNCATED_MEASURE
 from ...settings import unknown_name_message
 from ...storage import Storage
 from ...storage.journal import WrittenFile
@@ -93,7 +93,7 @@ def _iter_text_rows(path: str, features: Features) -> Iterator[SegmentRow]:
 
 def _has_truncated_captions(output: SavedOutput) -> bool:
     with log_and_ignore(VideoFeaturesError, log, "Exporting %s will fail", output.source):
-        return output.feature == CAPTION and any(list_truncated(output.load()))
+        return get_traits(output.feature).writes_captions and any(list_truncated(output.load()))
     return False
 
 

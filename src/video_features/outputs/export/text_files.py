@@ -12,9 +12,10 @@ from dataclasses import dataclass
 
 from ...errors import pluralize
 from ...messages import Hint, to_message
+from ...model_info.feature_traits import get_traits
 from ...results import Features
 from ...results.transcript import drop_unfinished_sentence
-from ...results.vectors import CAPTION, TRUNCATED_MEASURE
+from ...results.vectors import TRUNCATED_MEASURE
 from ...storage import Storage
 from ...storage.journal import Journal, WrittenFile
 from ...storage.owned_files import EDITED_SUFFIX, USERS_FILES, OwnedFiles, Policy
@@ -58,7 +59,7 @@ def render_text_file(texts: Iterable[str]) -> bytes:
 
 def list_truncated(features: Features) -> list[bool]:
     """Return for each time step whether it has a caption that was cut off at `max_tokens`."""
-    if features.feature == CAPTION and features.record.get("measures") == [TRUNCATED_MEASURE]:
+    if get_traits(features.feature).writes_captions and features.record.get("measures") == [TRUNCATED_MEASURE]:
         return [value > 0 for value in features.measures[TRUNCATED_MEASURE].tolist()]
     return [False] * len(features.start_seconds)
 

@@ -17,7 +17,6 @@ from ...model_info.feature_traits import get_traits
 from ...results import TEXTS_KEY, Features, LazyArrays, LazyFeatures
 from ...results.selectors import ModelLabel, matches_selector
 from ...results.vectors import (
-    CAPTION,
     SENTENCES,
     Vectors,
     get_vector_dim,
@@ -208,7 +207,7 @@ class SavedOutput(ABC):
         if provenance.settings.get("segments") != SENTENCES:
             return True
         # Each time step has its spoken sentence, unless the model has returned a text in its place.
-        return self.feature == CAPTION if provenance.measures else self.metadata.is_from_video_model
+        return get_traits(self.feature).writes_captions if provenance.measures else self.metadata.is_from_video_model
 
     def choose_default_key(self) -> str:
         """Return the key of the array that analysis uses unless the user chooses another.

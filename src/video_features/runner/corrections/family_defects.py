@@ -7,9 +7,9 @@ from typing import Any
 
 from ...extraction import ExtractorCore
 from ...outputs.legacy_revisions import (
+    PADDED_TENCROP,
     has_legacy_i3d_padding,
     has_legacy_pwc_warp,
-    is_padded_tencrop,
 )
 from ...results import Features
 from .video_probe import VideoProbe
@@ -105,7 +105,7 @@ def had_other_task(probe: VideoProbe, features: Features) -> bool:
 
 
 def uses_padded_tencrop(extractor: ExtractorCore) -> bool:
-    return is_padded_tencrop(extractor.feature, vars(extractor.settings))
+    return PADDED_TENCROP.applies_to(extractor.feature, vars(extractor.settings))
 
 
 def dropped_last_frames(probe: VideoProbe, features: Features) -> bool:

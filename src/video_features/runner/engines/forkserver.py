@@ -17,14 +17,14 @@ from ..._installation import explain_unsupported
 from ..._utils.logs import VERBOSE_FLAGS
 from ..._utils.option_names import BOOLEANS, HELP_FLAGS
 from ..._utils.signals import signals_blocked
+from ...model_info.feature_traits import TRAITS
 from ...runtimes.cache_limit import OPENVINO_CACHE_FOLDER
 from ...runtimes.devices import has_openvino, may_have_gpu
 from ...storage.caches.disk_cache import cache_folder
 
 PACKAGE = __name__.partition(".")[0]
 KEY_VALUE = re.compile(r"\w[\w.-]*=")
-# Features that may need no runtime: quality has no model, and the others may use a server.
-FEATURES_WITHOUT_RUNTIME = {"quality", "caption", "ask"}
+FEATURES_WITHOUT_RUNTIME = {name for name, traits in TRAITS.items() if traits.may_need_no_runtime}
 
 
 def get_start_method() -> str:
