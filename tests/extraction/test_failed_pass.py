@@ -1,15 +1,15 @@
 """After `extractor.extract` has failed, the caller may change or free the model."""
 
-import itertools
 import threading
-import time
 
 import pytest
-import torch
 
 from support.media.numbered_frames import numbered
 from video_features import load
+from video_features.extraction.inference import batching
 from video_features.runtimes import thread_pools
+
+TIMEOUT_SECONDS = 20
 
 
 @pytest.mark.usefixtures("installed_families")
@@ -18,19 +18,26 @@ def test_no_pass_is_running_once_the_error_is_raised(monkeypatch):
     monkeypatch.setattr(thread_pools, "_pools", None)
     extractor = load("colour", device="cpu", batch_size=1)
     extractor.extract(numbered(4), source_fps=4)
-    numbers, second_has_started, running = itertools.count(), threading.Event(), []
+    second_has_started, is_caller_waiting, second_has_ended = (threading.Event() for _ in range(3))
+    wait_until_idle = batching.Batcher.wait_until_idle
 
-    def fail_all_passes(module, inputs):
-        if next(numbers) == 0:
-            second_has_started.wait(0.3)  # unless the passes take turns
-        else:
-            running.append(module)
+    def report_waiting(batcher):
+        is_caller_waiting.set()
+        wait_until_idle(batcher)
+
+    def fail_all_passes(stream, model, size, shape, windows):
+        """The pass of frame 0 fails while that of frame 1 runs, which continues until the caller waits for it."""
+        frame = windows[0].items[0].span.seconds * 4
+        if frame == 0:
+            second_has_started.wait(TIMEOUT_SECONDS)
+        elif frame == 1:
             second_has_started.set()
-            time.sleep(0.3)
-            running.pop()
+            is_caller_waiting.wait(TIMEOUT_SECONDS)
+            second_has_ended.set()
         raise ValueError("a fault of the model")
 
-    with torch.nn.modules.module.register_module_forward_pre_hook(fail_all_passes):
-        with pytest.raises(Exception, match="a fault of the model"):
-            extractor.extract(numbered(4), source_fps=4)
-        assert not running
+    monkeypatch.setattr(batching.Batcher, "wait_until_idle", report_waiting)
+    monkeypatch.setattr(batching, "compute_embeddings", fail_all_passes)
+    with pytest.raises(Exception, match="a fault of the model"):
+        extractor.extract(numbered(4), source_fps=4)
+    assert second_has_ended.is_set()

@@ -10,7 +10,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from fractions import Fraction
 from pathlib import Path
 
@@ -24,7 +23,8 @@ from support.running import check_line, extract_all, extract_refused
 from support.waiting import wait_until
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import MediaError, ServerError, SettingsError, extract, iter_features, load, load_features, plan
-from video_features.models._vlm import chat_client, server_connection
+from video_features.models._vlm import chat_client, clip_chain, server_connection
+from video_features.models._vlm.request_pool import RequestPool
 
 DARK = {"dark": "Is it dark?"}
 COMMAND = [sys.executable, "-m", "video_features", "extract"]
@@ -140,15 +140,20 @@ def test_other_questions_follow_the_first_before_the_next_clip(server):
     assert asked == [(5, "a"), (5, "b"), (5, "c"), (15, "a"), (15, "b"), (15, "c")]
 
 
-def test_other_questions_wait_for_the_first_answer(server):
-    seen_during_first = []
+def test_other_questions_wait_for_the_first_answer(server, monkeypatch):
+    submitted, seen_during_first = [], []
+    submit = RequestPool.submit
 
-    def wait_for_others(chat, request):
+    def count_requests(pool, request, **options):
+        submitted.append(request)
+        return submit(pool, request, **options)
+
+    def count_at_first_chat(chat, request):
         if chat.number == 1:
-            time.sleep(0.1)
-            seen_during_first.append(len(server.chats))
+            seen_during_first.append(len(submitted))
 
-    server.intercept = wait_for_others
+    monkeypatch.setattr(RequestPool, "submit", count_requests)
+    server.intercept = count_at_first_chat
     extract_all("a.mkv", "ask", server=server.address, questions={name: f"{name}?" for name in "abc"})
     assert seen_during_first == [1]
 
@@ -190,8 +195,9 @@ def test_batch_size_is_the_number_of_requests_in_flight(server, layout):
     assert [text for outcome in outcomes for text in outcome.features.texts or ()] == list(map(str, range(20)))
 
 
-def test_decoding_waits_for_the_server(server):
+def test_decoding_waits_for_the_server(server, monkeypatch):
     num_read = 0
+    is_decoder_waiting = threading.Event()
     read_at_first_answer = []
 
     def generate_frames():
@@ -200,11 +206,16 @@ def test_decoding_waits_for_the_server(server):
             num_read += 1
             yield np.full((32, 32, 3), 16, np.uint8)
 
+    def report_waiting():  # also called when a clip's own thread starts
+        if threading.current_thread().name != "clip":
+            is_decoder_waiting.set()
+
     def pause(chat, request):
         if chat.number == 1:
-            time.sleep(0.2)
+            wait_until(lambda: is_decoder_waiting.is_set() or num_read == 200)
             read_at_first_answer.append(num_read)
 
+    monkeypatch.setattr(clip_chain, "raise_if_stopped", report_waiting)
     server.intercept = pause
     extractor = load("caption", server=server.address, every="1f", batch_size=1)
     pieces = extractor.iter_extract(generate_frames(), source_fps=10)
