@@ -21,9 +21,9 @@ from support.warning_lists import assert_warnings, get_warnings
 from video_features import classify, convert, cut, find_duplicates, load_features, search, status, table
 from video_features.media.video_spec import Video
 from video_features.models.base import VideoModel
-from video_features.outputs.provenance import SourceMetadata
 from video_features.outputs.readers.videos.relation import Relation, relate
 from video_features.outputs.segments import SegmentRow
+from video_features.outputs.source_metadata import SourceMetadata
 from video_features.settings import setting
 from video_features.storage.atomic_write import temporary_path
 from video_features.viewer.folder_contents import FolderContents

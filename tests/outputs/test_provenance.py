@@ -9,8 +9,9 @@ import pytest
 from support.outputs import legacy_outputs
 from video_features.media.timeline.segments import make_segment
 from video_features.outputs.comparison.differences import diff
-from video_features.outputs.provenance import OutputMetadata, Provenance, SourceMetadata, WeightsMetadata
+from video_features.outputs.provenance import OutputMetadata, Provenance, WeightsMetadata
 from video_features.outputs.readers.videos.relation import Relation
+from video_features.outputs.source_metadata import SourceMetadata
 from video_features.runner.resume.conflicts import NameClash, compare_sources
 
 

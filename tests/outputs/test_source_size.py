@@ -10,7 +10,7 @@ import PIL.Image
 
 from video_features import load
 from video_features.extraction import ExtractorCore
-from video_features.outputs.provenance import SourceMetadata
+from video_features.outputs.source_metadata import SourceMetadata
 
 
 def test_video_metadata_has_the_frame_size(small_r21d: Path, carphone: Path, tmp_path: Path) -> None:

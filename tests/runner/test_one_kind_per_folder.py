@@ -36,7 +36,8 @@ from video_features.extraction import WithHead
 from video_features.media import decoding_differences
 from video_features.models import registry
 from video_features.outputs.comparison.one_kind import Example, Mixture, find_common_provenance
-from video_features.outputs.provenance import OutputMetadata, Provenance, SourceMetadata
+from video_features.outputs.provenance import OutputMetadata, Provenance
+from video_features.outputs.source_metadata import SourceMetadata
 
 pytestmark = needs_ffmpeg
 OLD_DEFAULTS: dict[str, Any] = {"as_stored": True, "colors": "bt601"}

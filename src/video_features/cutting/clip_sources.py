@@ -14,9 +14,9 @@ from ..errors import MediaError
 from ..media import Identity, identify
 from ..media.identification.fingerprint import Fingerprint
 from ..media.sources.source_paths import source_exists
-from ..outputs.provenance import SourceMetadata
 from ..outputs.readers.index import describe_paths
 from ..outputs.readers.videos.relation import Relation, compare_contents, relate
+from ..outputs.source_metadata import SourceMetadata
 from ..storage.journal import WrittenFile
 from ..storage.paths.locations import canonical_location, is_remote
 from ..storage.paths.spellings import fold_name

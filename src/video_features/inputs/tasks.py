@@ -33,8 +33,8 @@ from ..media.video_spec import Video, has_empty_range, has_reversed_range
 from ..messages import AnyHint, Hint, Message, either, to_message
 from ..outputs.file_names import DIGEST_DIGITS, get_colliding_names, is_too_long, shorten_stem
 from ..outputs.formats import find_format
-from ..outputs.provenance import SourceMetadata
 from ..outputs.sink_factory import DEFAULT_FORMAT
+from ..outputs.source_metadata import SourceMetadata
 from ..results import Change, Outcome
 from ..settings import RunSettings
 from ..settings.column_map import NO_ID_HINT

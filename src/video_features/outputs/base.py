@@ -11,8 +11,9 @@ from ..storage import Storage
 from ..storage.paths.locations import Location
 from .buffers import Staging
 from .file_names import ExtraFiles
-from .provenance import OutputMetadata, Provenance, SourceMetadata
+from .provenance import OutputMetadata, Provenance
 from .readers.base import SavedOutput
+from .source_metadata import SourceMetadata
 
 
 @dataclass(frozen=True)

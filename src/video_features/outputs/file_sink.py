@@ -34,7 +34,7 @@ from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, i
 from .formats import SIDECAR_SUFFIX, BundleFormat, Format, list_array_formats
 from .integrity import check_reference_output, check_sidecar_output
 from .metadata_format import VERSION_KEY, NewerFormatError
-from .provenance import OutputMetadata, Provenance, SourceMetadata
+from .provenance import OutputMetadata, Provenance
 from .readers.base import CatalogedFeatures, SavedOutput
 from .readers.caching.cached_folder import CachedFolder
 from .readers.caching.catalog import IntactFiles, open_catalog
@@ -42,6 +42,7 @@ from .readers.caching.catalog_entry import CatalogEntry
 from .readers.layouts.array_files import check_not_replaced, get_lazy_array, load_array_files
 from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS, find_bare_arrays
 from .readers.layouts.sidecar_outputs import SidecarOutput, read_sidecar
+from .source_metadata import SourceMetadata
 
 if TYPE_CHECKING:
     from .flow_preview import FlowPreviewWriter

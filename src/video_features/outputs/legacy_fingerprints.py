@@ -14,7 +14,7 @@ from typing import Any
 from ..errors import OutputError
 from ..storage import Storage
 from ..storage.json_lines import iter_json_lines
-from .provenance import SourceMetadata
+from .source_metadata import SourceMetadata
 
 log = logging.getLogger(__name__)
 

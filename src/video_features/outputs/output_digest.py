@@ -6,7 +6,8 @@ import json
 from collections.abc import Callable
 
 from ..storage.atomic_write import short_hash
-from .provenance import OutputMetadata, segment_as_json
+from .provenance import OutputMetadata
+from .source_metadata import segment_as_json
 
 
 def compute_output_digest(metadata: OutputMetadata, list_checksums: Callable[[], list[str | None]]) -> str:

@@ -1,15 +1,15 @@
-"""The metadata that is saved with features: settings, weights, library versions, source and shapes.
+"""The metadata that is saved with features: settings, weights, library versions and shapes.
 
-Field names are JSON keys in saved files, so they must not change. `metadata_format` upgrades older metadata.
+Field names are JSON keys in saved files, so they must not change. `metadata_format` upgrades older metadata,
+and `source_metadata` describes the video.
 """
 
 from __future__ import annotations
 
 import importlib.metadata
 import json
-import os
 import platform
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
 from functools import cache
@@ -17,19 +17,16 @@ from pathlib import Path
 from typing import Any
 
 from .._utils.process import get_architecture
-from ..media import Identity, MediaSource, Track
-from ..media.timeline.frame_rates import as_fraction
-from ..media.timeline.segments import Segment, make_segment
 from ..results.selectors import ModelLabel
 from ..storage.atomic_write import short_hash
-from ..storage.paths.locations import absolute_path, is_absolute_anywhere
+from ..storage.paths.locations import absolute_path
 from ..weights import LocalWeights
 from ..weights.copies import get_original_sha256, is_copy_source
+from .json_fields import build_from_json
 from .metadata_format import FORMAT_VERSION, IMPLIED_KEY, VERSION_KEY, get_former_defaults, upgrade_metadata
 from .model_signature import ModelSignature
+from .source_metadata import SourceMetadata
 from .stored_texts import WeightsName
-
-JSON_TYPES = {"str": str, "int": int, "float": int | float, "list": list, "dict": dict, "None": type(None)}
 
 RECORDED_LIBRARIES = (
     "video_features",
@@ -43,14 +40,6 @@ RECORDED_LIBRARIES = (
     "soxr",
 )
 OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recorded if installed
-OPTIONAL_SOURCE_FIELDS = (
-    *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
-    *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns", "default_name"),
-    *("losses", "gaps", "corrections", "uncorrected", "variable_rate"),
-)
-# Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
-DECODER_VERSION = 2
-RANGE_RULE_VERSION = 2  # incremented when the rule that assigns frames to time ranges changes
 # Incremented when a fix of preprocessing, a model or pooling changes features. See `runner.corrections.known_fixes`.
 REVISION = 14
 FIRST_REVISION = 1
@@ -265,10 +254,10 @@ class Provenance:
     def from_json(cls, data: Mapping[str, Any]) -> Provenance:
         """Raises NewerFormatError, or KeyError, TypeError, ValueError or AttributeError if the data is damaged."""
         data = upgrade_metadata(data)
-        weights = {key: _from_known_keys(WeightsMetadata, item) for key, item in data["weights"].items()}
+        weights = {key: build_from_json(WeightsMetadata, item) for key, item in data["weights"].items()}
         fast = dict(data["fast"]) if "fast" in data else None
-        signatures = {key: _from_known_keys(ModelSignature, item) for key, item in data.get("signatures", {}).items()}
-        code = _from_known_keys(CodeMetadata, data["code"]) if "code" in data else None
+        signatures = {key: build_from_json(ModelSignature, item) for key, item in data.get("signatures", {}).items()}
+        code = build_from_json(CodeMetadata, data["code"]) if "code" in data else None
         versions = dict(data.get("versions", {}))
         counts_as = dict(data.get("counts_as", {}))
         measures = data.get("measures", [])
@@ -316,147 +305,6 @@ class TrackedModel:
             counts_as=self.counts_as,
             linked_versions=self.linked_versions,
         )
-
-
-@dataclass(frozen=True)
-class SourceMetadata:
-    """Describes the video that was read, including its track and time range.
-
-    The path, size and hashes are used to detect later changes to the video.
-
-    Attributes:
-        path: The absolute path, the URL, or the hash of an array.
-        modified_ns: The file's modification time, in nanoseconds since the epoch.
-        segment: The time range that was read, or None for the entire source.
-        duration_seconds: The time at which the track ends, measured from the start of the container.
-        sample_rate: In Hz. Like `channels`, it is set only for audio.
-        stream: The index of the stream in the container.
-        reader: The DECODER_VERSION at extraction. None means 1.
-        segments: The start and end in seconds of each segment, with the `segments` setting.
-        width: Like `height`, the coded size of the first frame, before rotation and resizing. None for audio and in
-            legacy metadata.
-        range_rule: The RANGE_RULE_VERSION at extraction. None without time ranges, and for the legacy rule.
-        languages: For `speech`, the codes of the spoken languages, from the most to the fewest words.
-        transposed: True if width and height are swapped for display, as by a rotation of 90°. Otherwise None.
-        sha256: The digest of a local source's content. None if the extraction read only a small part of it.
-        sample_digest: The digest of a few kilobytes of a local source. See `Fingerprint`.
-        relative_path: The video's path relative to the output's folder, with forward slashes. It locates the video
-            after the videos and the outputs were moved together.
-        former_paths: Where the source was before it was moved or renamed, oldest first.
-        columns: The digests of the cells that a `VideoModel` has read from the video's row in the input table.
-        default_name: The output name that the run derived from a local video's path, or "" if the user gave an ID. An
-            output under any other name is the user's. None in legacy metadata.
-        losses: The warnings about undecodable frames or audio, and refused time steps. None if nothing was lost.
-        gaps: The start and end in seconds of each time range that was lost, or that `fps` skipped as a timestamp gap.
-            None if there is none, and in legacy metadata.
-        corrections: The decoding corrections that may have changed the frames or the audio, by setting. The others had
-            no effect. None if that is unknown, as for images and in legacy metadata.
-        uncorrected: With `as_stored`, what a player would have corrected, such as "HDR". None if nothing was found.
-        variable_rate: True if the frame rate varies, so that `frame_step="auto"` samples by time. Otherwise None, also
-            for models without that setting.
-    """
-
-    path: str
-    size_bytes: int | None = None
-    modified_ns: int | None = None
-    segment: Segment | None = None
-    duration_seconds: float | None = None
-    fps: float | None = None
-    sample_rate: int | None = None
-    channels: int | None = None
-    stream: int | None = None
-    reader: int | None = None
-    segments: list[list[float]] | None = None
-    width: int | None = None
-    height: int | None = None
-    range_rule: int | None = None
-    languages: list[str] | None = None
-    transposed: bool | None = None
-    sha256: str | None = None
-    sample_digest: str | None = None
-    relative_path: str | None = None
-    former_paths: list[str] | None = None
-    columns: dict[str, str] | None = None
-    default_name: str | None = None
-    losses: list[str] | None = None
-    gaps: list[list[float]] | None = None
-    corrections: list[str] | None = None
-    uncorrected: list[str] | None = None
-    variable_rate: bool | None = None
-
-    @property
-    def is_local(self) -> bool:
-        """Whether the source is a file or a folder, on any operating system, as opposed to a URL or an array."""
-        return is_absolute_anywhere(self.path)
-
-    @property
-    def known_paths(self) -> list[str]:
-        return [*(self.former_paths or ()), self.path]
-
-    @property
-    def length_seconds(self) -> float | None:
-        """The duration that was read, or None if the source declares none."""
-        end = self.duration_seconds
-        if not end or not self.segment:
-            return end
-        return min(float(self.segment.end or end), end) - float(self.segment.start)
-
-    def resolve_relative_path(self, folder: str | None) -> str | None:
-        """Return where the video is if it was moved or copied together with the output, which is now in `folder`."""
-        if self.relative_path is None or folder is None:
-            return None
-        return os.path.normpath(f"{folder}/{self.relative_path}")
-
-    def has_segment(self, segment: Segment | None) -> bool:
-        """Return whether `segment` is the time range that was read. Times are compared as floats, as they are saved."""
-        return segment_as_json(self.segment) == segment_as_json(segment)
-
-    @classmethod
-    def from_identity(
-        cls, identity: Identity, segment: Segment | None, stills_fps: float | None = None
-    ) -> SourceMetadata:
-        """Describe a source before it is opened. `stills_fps` applies to images, which have no frame rate."""
-        fps = float(as_fraction(stills_fps)) if identity.is_stills and stills_fps is not None else None
-        return cls(identity.address, identity.size_bytes, identity.modified_ns, segment, fps=fps)
-
-    @classmethod
-    def from_tracks(cls, source: MediaSource, tracks: Sequence[Track], size: tuple[int, int] | None) -> SourceMetadata:
-        """Describe a source after it was read. If tracks disagree, the first track wins. `size` is (height, width)."""
-        values: dict[str, Any] = {}
-        for track in reversed(tracks):
-            values |= {name: value for name, value in vars(track.describe()).items() if value is not None}
-        values["height"], values["width"] = size or (None, None)
-        end = tracks[0].end_seconds
-        duration = None if end is None else float(end)
-        metadata = cls.from_identity(source.identity, source.segment)
-        return replace(metadata, duration_seconds=duration, reader=DECODER_VERSION, **values)
-
-    def with_relative_path(self, folder: Path | str | None, *, is_resolved: bool = False) -> SourceMetadata:
-        """Return a copy whose `relative_path` starts at the output's `folder`. Pass None for object storage."""
-        relative = None
-        if folder is not None and Path(self.path).is_absolute():
-            start = folder if is_resolved else os.path.realpath(folder)
-            with suppress(ValueError):  # on another drive
-                relative = Path(os.path.relpath(self.path, start)).as_posix()
-        return replace(self, relative_path=relative)
-
-    def as_json(self) -> dict[str, Any]:
-        optional = {name: getattr(self, name) for name in OPTIONAL_SOURCE_FIELDS}
-        segment = {} if self.segment is None else {"segment": segment_as_json(self.segment)}
-        return {
-            "path": self.path,
-            "size_bytes": self.size_bytes,
-            "modified_ns": self.modified_ns,
-            **segment,
-            "duration_seconds": self.duration_seconds,
-            **{name: value for name, value in optional.items() if value is not None},
-        }
-
-    @classmethod
-    def from_json(cls, data: Mapping[str, Any]) -> SourceMetadata:
-        if data.get("segment") is not None:
-            data = {**data, "segment": make_segment(**data["segment"])}
-        return _from_known_keys(cls, data)
 
 
 @dataclass(frozen=True)
@@ -538,40 +386,11 @@ class OutputMetadata:
             if not shape or not all(isinstance(size, int) for size in shape):
                 raise ValueError(f"{key} has the shape {shape}")
         parsed = {"provenance": provenance, "source": SourceMetadata.from_json(data["source"])}
-        return _from_known_keys(cls, {**data, **parsed})
+        return build_from_json(cls, {**data, **parsed})
 
 
 def _omit_defaults(settings: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in settings.items() if name not in defaults or value != defaults[name]}
-
-
-def _from_known_keys[T](cls: type[T], data: Mapping[str, Any]) -> T:
-    """Build a dataclass from JSON, ignoring keys of other versions. Raises ValueError for a value of the wrong type."""
-    field_types = _get_field_types(cls)  # type: ignore[arg-type]  # classes are hashable
-    values = {name: value for name, value in data.items() if name in field_types}
-    for name, value in values.items():
-        annotation, types = field_types[name]
-        if not isinstance(value, types):
-            raise ValueError(f"{name} is {type(value).__name__}, expected {annotation}")
-    return cls(**values)
-
-
-@cache
-def _get_field_types(cls: Any) -> dict[str, tuple[str, tuple[Any, ...]]]:
-    """Return the annotation of each field of a dataclass, and its types: `dict[str, int] | None` → dict, NoneType."""
-    field_types = {}
-    for item in fields(cls):
-        annotation = str(item.type)
-        type_names = [part.partition("[")[0] for part in annotation.split(" | ")]
-        field_types[item.name] = annotation, tuple(JSON_TYPES.get(name, object) for name in type_names)
-    return field_types
-
-
-def segment_as_json(segment: Segment | None) -> dict[str, float | None] | None:
-    if segment is None:
-        return None
-    end = None if segment.end is None else float(segment.end)
-    return {"start_seconds": float(segment.start), "end_seconds": end}
 
 
 def get_recorded_settings(settings: Any) -> dict[str, Any]:

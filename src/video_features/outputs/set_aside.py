@@ -31,7 +31,6 @@ from .datasets.packer import Packer
 from .edited_files import is_edited, is_extended
 from .file_names import is_foreign_bundle, list_array_endings
 from .formats import DatasetFormat, list_array_formats
-from .provenance import SourceMetadata
 from .readers.base import SavedOutput
 from .readers.caching.cached_folder import CachedFolder
 from .readers.layouts.dataset_outputs import DatasetOutput
@@ -40,6 +39,7 @@ from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS, ReferenceOutput
 from .readers.layouts.sidecar_outputs import SidecarOutput, read_sidecar
 from .readers.videos.name_origins import has_default_name
 from .readers.videos.relation import relate
+from .source_metadata import SourceMetadata
 
 log = logging.getLogger(__name__)
 

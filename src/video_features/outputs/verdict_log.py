@@ -14,8 +14,8 @@ from typing import Any
 from ..errors import OutputError, WriteError
 from ..storage import Storage
 from ..storage.json_lines import iter_json_lines
-from .provenance import SourceMetadata
 from .readers.caching.catalog_entry import CatalogEntry
+from .source_metadata import SourceMetadata
 
 log = logging.getLogger(__name__)
 

@@ -15,7 +15,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ..model_info.feature_traits import get_traits
-from ..outputs.provenance import SourceMetadata
+from ..outputs.source_metadata import SourceMetadata
 from ..results import Features
 
 Seconds = npt.NDArray[np.float64]

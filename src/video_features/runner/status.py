@@ -37,7 +37,7 @@ from ..outputs.comparison.policies import ADD_TO_FOLDER
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.file_names import ExtraFiles
 from ..outputs.legacy_fingerprints import LegacyFingerprints
-from ..outputs.provenance import OutputMetadata, Provenance, SourceMetadata
+from ..outputs.provenance import OutputMetadata, Provenance
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.caching.catalog import open_catalog
 from ..outputs.readers.caching.catalog_entry import CatalogEntry
@@ -47,6 +47,7 @@ from ..outputs.readers.videos.saved_videos import may_differ_in_copy
 from ..outputs.run_log import LoggedOutcome, RunLog, RunMetadata
 from ..outputs.set_aside import ReplacedOutputs, list_replaced_folders
 from ..outputs.sink_factory import create_sink
+from ..outputs.source_metadata import SourceMetadata
 from ..outputs.verdict_log import VerdictLog
 from ..results import NOT_APPLICABLE, Features
 from ..settings import RunSettings

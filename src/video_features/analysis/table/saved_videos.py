@@ -9,9 +9,9 @@ from functools import cached_property
 
 from ...errors import OutputError, SettingsError, pluralize
 from ...messages import Hint, name_choices, shell_quote
-from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.saved_videos import SavedVideo
+from ...outputs.source_metadata import SourceMetadata
 from ...results import Features
 from ...results.quality_measures import QUALITY
 from ...results.selectors import name_model, name_models

@@ -12,7 +12,8 @@ from ...media.containers.file_track import FileTrack
 from ...media.containers.late_audio import FullyProbedContainer
 from ...media.video.video_track import VideoFileTrack
 from ...outputs.buffers import Array
-from ...outputs.provenance import RANGE_RULE_VERSION, OutputMetadata, Provenance, SourceMetadata
+from ...outputs.provenance import OutputMetadata, Provenance
+from ...outputs.source_metadata import RANGE_RULE_VERSION, SourceMetadata
 from ...results import Features, Prediction
 from ..segments.segmentation import Segmentation
 

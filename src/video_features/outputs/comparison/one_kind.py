@@ -17,11 +17,12 @@ from ...storage import open_storage
 from ...storage.paths.locations import display_location, join_location, parse_location
 from ..code_versions import has_other_scheme
 from ..file_names import get_model_folder
-from ..provenance import OutputMetadata, Provenance, SourceMetadata
+from ..provenance import OutputMetadata, Provenance
 from ..readers.base import SavedOutput
 from ..readers.caching.catalog_entry import CatalogEntry
 from ..readers.videos.name_origins import find_output_root
 from ..readers.videos.saved_videos import locate_video
+from ..source_metadata import SourceMetadata
 from ..verdict_log import VerdictLog
 from .comparer import Comparer, Conflict, find_conflicts
 from .differences import get_kind

@@ -27,11 +27,12 @@ from ..comparison.explain import CONFLICT_HINTS
 from ..file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, get_model_folder
 from ..file_sink import FileStaging
 from ..formats import UNPACKED_FORMAT, DatasetFormat
-from ..provenance import OutputMetadata, Provenance, SourceMetadata
+from ..provenance import OutputMetadata, Provenance
 from ..readers.base import CatalogedFeatures, SavedOutput
 from ..readers.caching.catalog_entry import CatalogEntry
 from ..readers.layouts.array_files import translate_read_errors
 from ..readers.layouts.dataset_outputs import DatasetOutput
+from ..source_metadata import SourceMetadata
 from .dataset import ShardedDataset, ShardVideo
 from .shard_index import ShardEntry, ShardIndex
 from .table_schema import OTHER_FORMATS

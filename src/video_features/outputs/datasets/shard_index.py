@@ -17,7 +17,8 @@ from ..checksums import checksum_features, checksum_texts
 from ..comparison.differences import has_same_values
 from ..formats import VideoArrays
 from ..metadata_format import FORMAT_VERSION, check_format_version
-from ..provenance import OutputMetadata, Provenance, SourceMetadata
+from ..provenance import OutputMetadata, Provenance
+from ..source_metadata import SourceMetadata
 
 OPTIONAL_FIELDS = ("predictions", "checksum", "texts_checksum")  # of `ShardEntry`; omitted from the JSON if None
 

@@ -28,8 +28,8 @@ from ..comparison.comparer import find_conflicts
 from ..comparison.explain import name_variants
 from ..comparison.one_kind import check_one_kind, group_by_kind
 from ..comparison.policies import INTERCHANGE
-from ..provenance import segment_as_json
 from ..run_log import RunLog
+from ..source_metadata import segment_as_json
 from .base import SavedOutput
 from .feature_set import FeatureSet
 from .layouts.discovery import list_outputs

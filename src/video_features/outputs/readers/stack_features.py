@@ -23,7 +23,8 @@ from ...storage.paths.memory_address import UNHASHED_ADDRESS, MemoryAddress
 from ..comparison.comparer import find_conflicts
 from ..comparison.one_kind import SAME_COMMAND_HINT, Example, Mixture, find_common_provenance
 from ..comparison.policies import COMBINE
-from ..provenance import OutputMetadata, Provenance, SourceMetadata
+from ..provenance import OutputMetadata, Provenance
+from ..source_metadata import SourceMetadata
 from .base import SavedOutput, choose_vector_key
 from .feature_set import describe_default_key, get_single_feature_set
 from .index import OutputIndex, load_index

@@ -11,8 +11,9 @@ from ..._utils.logs import log_and_ignore
 from ...extraction import ExtractorCore
 from ...inputs.tasks import Task
 from ...messages import Message, to_message
-from ...outputs.provenance import DECODER_VERSION, RANGE_RULE_VERSION, REVISION, OutputMetadata
+from ...outputs.provenance import REVISION, OutputMetadata
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
+from ...outputs.source_metadata import DECODER_VERSION, RANGE_RULE_VERSION
 from ...outputs.verdict_log import VerdictLog, get_video_key
 from ...results import Features
 from ...storage.atomic_write import short_hash

@@ -13,7 +13,7 @@ from ...extraction import ExtractorCore
 from ...extraction.stream import count_embeddings
 from ...inputs.tasks import Task
 from ...media import MediaSource, ReadOptions, open_source
-from ...outputs.provenance import DECODER_VERSION
+from ...outputs.source_metadata import DECODER_VERSION
 from ...results import Features
 from ...storage.paths.locations import is_remote
 from .time_ranges import find_changed_range, has_legacy_ranges

@@ -22,7 +22,7 @@ from ...media.timeline.frame_ranges import UNBOUNDED_TICKS, FrameRange, RangePos
 from ...media.timeline.frame_rates import ConstantRate
 from ...media.timeline.segments import Segment, make_segment
 from ...media.timeline.timestamps import FrameTimes
-from ...outputs.provenance import RANGE_RULE_VERSION
+from ...outputs.source_metadata import RANGE_RULE_VERSION
 from ...results.vectors import SHOTS
 
 log = logging.getLogger(__name__)

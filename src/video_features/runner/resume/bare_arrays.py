@@ -18,7 +18,8 @@ from ...media.video_spec import Video
 from ...messages import Message, Setting
 from ...outputs.comparison.policies import REUSE
 from ...outputs.former_defaults import get_version_1_defaults
-from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
+from ...outputs.provenance import OutputMetadata, Provenance
+from ...outputs.source_metadata import SourceMetadata
 from ...results import Features
 from ...settings.player_defaults import AS_STORED_VALUES, DECODING_CORRECTIONS
 from ...settings.reference_config import MATCHING_SETTINGS, MODEL_DEFAULTS, MODEL_INPUTS, get_reference_inputs

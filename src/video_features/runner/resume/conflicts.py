@@ -10,9 +10,9 @@ from ...media.identification.fingerprint import Content
 from ...media.timeline.segments import Segment
 from ...messages import Hint, Message, either
 from ...outputs.comparison.explain import CONFLICT_HINTS, OVERWRITE_HINT
-from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.videos.relation import Relation, relate
 from ...outputs.readers.videos.saved_videos import locate_video
+from ...outputs.source_metadata import SourceMetadata
 from ...settings.column_map import NO_ID_HINT
 from ...storage.paths.memory_address import MemoryAddress
 from ...storage.paths.spellings import StoredSpellings

@@ -24,7 +24,6 @@ from ...outputs.comparison.policies import ADD_TO_FOLDER
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_sink import FileSink
 from ...outputs.kind_marker import KindMarker
-from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.layouts.discovery import list_first_outputs, list_subfolder_outputs
 from ...outputs.readers.layouts.reference_outputs import NATIVE_ONLY_KEYS
@@ -37,6 +36,7 @@ from ...outputs.set_aside import (
     select_arrays,
     set_aside,
 )
+from ...outputs.source_metadata import SourceMetadata
 from ...results import Outcome
 from ...settings.shared import Effect
 from ...storage.paths.locations import display_location, is_remote

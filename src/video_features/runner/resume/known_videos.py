@@ -17,7 +17,6 @@ from ...media.timeline.segments import Segment
 from ...messages import Hint, either
 from ...models import registry
 from ...outputs.file_names import DIGEST_DIGITS, get_model_folder
-from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.caching.catalog_entry import CatalogEntry, get_segment_key
 from ...outputs.readers.index import OutputIndex
@@ -26,6 +25,7 @@ from ...outputs.readers.layouts.sidecar_outputs import UnreadableSidecarError
 from ...outputs.readers.videos.name_origins import get_relative_location, is_users_copy
 from ...outputs.readers.videos.relation import Relation, compare_contents
 from ...outputs.readers.videos.saved_videos import SavedSource, SavedVideo
+from ...outputs.source_metadata import SourceMetadata
 from ...settings import RunSettings
 from ...storage.file_versions import is_unchanged
 from ...storage.paths.locations import is_http_url

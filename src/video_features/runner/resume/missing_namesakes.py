@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from ...media.identification.fingerprint import Content
-from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
+from ...outputs.source_metadata import SourceMetadata
 from ...storage.file_versions import is_unchanged_at
 from ...storage.paths.locations import is_absolute_anywhere
 from .conflicts import NameClash, compare_sources, find_displaced_video

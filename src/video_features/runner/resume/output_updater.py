@@ -17,8 +17,9 @@ from ...media.identification.fingerprint import reads_most_of_file
 from ...outputs.base import write_copy
 from ...outputs.file_names import OutputPaths
 from ...outputs.kind_marker import FolderTakenError
-from ...outputs.provenance import OutputMetadata, SourceMetadata
+from ...outputs.provenance import OutputMetadata
 from ...outputs.readers.videos.relation import Relation
+from ...outputs.source_metadata import SourceMetadata
 from ...results import Outcome
 from ...results.vectors import SEGMENTING_FEATURES
 from ..run_context import RunContext

@@ -14,10 +14,11 @@ from ...outputs.base import NullSink
 from ...outputs.file_names import ExtraFiles, get_model_folder
 from ...outputs.formats import DatasetFormat, Format, find_format
 from ...outputs.kind_marker import create_markers
-from ...outputs.provenance import OutputMetadata, SourceMetadata, WeightsMetadata
+from ...outputs.provenance import OutputMetadata, WeightsMetadata
 from ...outputs.readers.base import PREDICTIONS, PREVIEW, SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.sink_factory import DEFAULT_FORMAT, create_sink
+from ...outputs.source_metadata import SourceMetadata
 from ...results import Features
 from ...settings import RunSettings
 from ...settings.parsing import get_model_name

@@ -16,11 +16,11 @@ from ...inputs.scanning.globbing import FolderWalk, Glob, get_scan_coverage
 from ...inputs.scanning.selection import is_plain_table, may_hold_videos
 from ...media.archives.archive import open_archive
 from ...media.file_kinds import IMAGE_SUFFIXES
-from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.name_origins import get_relative_location
 from ...outputs.readers.videos.relation import get_fingerprint, relate
 from ...outputs.readers.videos.saved_videos import SavedSource, split_path
+from ...outputs.source_metadata import SourceMetadata
 from ...settings import RunSettings
 from ...storage.paths.locations import Location, is_system_file
 from ...storage.paths.member_paths import get_holding_file, is_archive, split_member_path, without_later_parts

@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 
 from ...errors import escape_unprintable
 from ...media.video_spec import Video
-from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.name_origins import may_have_default_name
 from ...outputs.readers.videos.relation import Relation, compare_contents
 from ...outputs.readers.videos.saved_videos import SavedSource, can_replace
+from ...outputs.source_metadata import SourceMetadata
 from ...storage.paths.locations import Location, is_remote, local_address, to_local_path
 from ...storage.paths.member_paths import get_holding_file
 from ..run_context import RunContext

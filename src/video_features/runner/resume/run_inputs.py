@@ -15,10 +15,10 @@ from ...inputs.tasks import ArchiveTasks, Task, iter_tasks
 from ...media import identify
 from ...media.file_kinds import VIDEO_SUFFIXES
 from ...media.video_spec import Video
-from ...outputs.provenance import SourceMetadata
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.videos.relation import relate
 from ...outputs.readers.videos.saved_videos import locate_video
+from ...outputs.source_metadata import SourceMetadata
 from ...settings import RunSettings
 from ...storage.paths.locations import Location, is_redacted, is_remote
 from ...storage.paths.member_paths import get_holding_file

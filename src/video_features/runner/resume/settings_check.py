@@ -11,8 +11,9 @@ from ...outputs.comparison.differences import Difference
 from ...outputs.comparison.explain import CONFLICT_HINTS, SOURCE_FPS, explain_conflict, may_have_collapsed_rate
 from ...outputs.comparison.policies import REUSE, Policy
 from ...outputs.file_names import get_model_folder
-from ...outputs.provenance import OutputMetadata, Provenance, SourceMetadata
+from ...outputs.provenance import OutputMetadata, Provenance
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
+from ...outputs.source_metadata import SourceMetadata
 from ...outputs.verdict_log import VerdictLog
 from ...settings.shared import Effect, is_shadowed
 from .resume_options import RequestedSettings, ResumeOptions, find_resume_options, find_way_to_resume

@@ -67,13 +67,14 @@ from ...outputs.comparison.differences import lacks_link
 from ...outputs.comparison.explain import CONFLICT_HINTS
 from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
-from ...outputs.provenance import Provenance, SourceMetadata
+from ...outputs.provenance import Provenance
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
 from ...outputs.readers.videos.relation import Relation
 from ...outputs.readers.videos.saved_videos import (
     SavedSource,
 )
 from ...outputs.sink_factory import create_sink
+from ...outputs.source_metadata import SourceMetadata
 from ...outputs.verdict_log import VerdictLog
 from ...results import Change, Features, Outcome
 from ...settings.reference_config import IGNORE_CLONE_HINT

@@ -15,7 +15,8 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from ....media.timeline.segments import Segment, make_segment
-from ...provenance import OutputMetadata, Provenance, SourceMetadata, segment_as_json
+from ...provenance import OutputMetadata, Provenance
+from ...source_metadata import SourceMetadata, segment_as_json
 
 SOURCE_COLUMNS = ("path", "size_bytes", "modified_ns", "sample_digest", "former_paths")
 SHARED_SOURCE_FIELDS = ("reader", "range_rule")  # version numbers, which are equal for all videos of a run

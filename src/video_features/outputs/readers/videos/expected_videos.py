@@ -29,8 +29,9 @@ from ....storage.paths.member_paths import get_holding_file, is_archive
 from ....storage.paths.spellings import fold_name
 from ...comparison.comparer import find_conflicts
 from ...comparison.policies import INTERCHANGE
-from ...provenance import Provenance, segment_as_json
+from ...provenance import Provenance
 from ...run_log import LoggedOutcome, RunLog, RunMetadata
+from ...source_metadata import segment_as_json
 from ..base import SavedOutput
 from ..caching.catalog_entry import get_segment_key
 from .name_origins import get_relative_location

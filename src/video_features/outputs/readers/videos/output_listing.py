@@ -24,7 +24,8 @@ from ....storage.paths.locations import Location, display_location, is_absolute_
 from ....storage.paths.member_paths import get_sample_path
 from ....storage.paths.spellings import fold_name
 from ...legacy_fingerprints import LegacyFingerprints
-from ...provenance import Provenance, SourceMetadata
+from ...provenance import Provenance
+from ...source_metadata import SourceMetadata
 from ..base import SavedOutput
 from ..caching.catalog_entry import CatalogEntry
 from .saved_videos import SavedVideo, choose_outputs, group_by_video, may_differ_in_copy

@@ -26,7 +26,7 @@ from ....storage.paths.locations import is_remote
 from ....storage.paths.member_paths import split_member_path
 from ....storage.paths.spellings import fold_name
 from ....weights.digests import get_file_digests
-from ...provenance import SourceMetadata
+from ...source_metadata import SourceMetadata
 
 log = logging.getLogger(__name__)
 

@@ -28,7 +28,8 @@ from ....storage.paths.spellings import StoredSpellings, fold_name
 from ...comparison.differences import diff, get_kind
 from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
-from ...provenance import OWN_CODE_RUNTIME, SourceMetadata
+from ...provenance import OWN_CODE_RUNTIME
+from ...source_metadata import SourceMetadata
 from ..base import SavedOutput
 from .name_origins import (
     find_given_id,

@@ -47,7 +47,7 @@ from ....storage.paths.locations import (
     to_local_path,
 )
 from ....storage.paths.member_paths import get_sample_path, list_unpacked_paths
-from ...provenance import SourceMetadata
+from ...source_metadata import SourceMetadata
 from .relation import Relation, compare_contents, get_fingerprint
 from .saved_videos import SavedSource, SavedVideo, split_path
 
