@@ -19,6 +19,7 @@ from .._utils.logs import log_and_ignore
 from ..errors import Fault, OutputError, SettingsError, short_repr
 from ..model_info.feature_traits import get_traits
 from ..storage.paths.locations import Location, display_location
+from ..storage.paths.memory_address import MemoryAddress
 from .lazy_arrays import LazyArrays
 from .predictions import Prediction
 from .quality_measures import get_measure_units, split_measures
@@ -215,7 +216,7 @@ class Features[Array = npt.NDArray[np.floating[Any]]]:
         """The video's output name: `a` for `a.mp4`, `folder/a` with `layout="mirror"`, or its id."""
         if self.output_name:
             return self.output_name
-        return "array" if self.source.startswith("array sha256:") else PurePath(self.source).stem
+        return PurePath(self.source).stem if MemoryAddress.parse(self.source) is None else "array"
 
     @property
     def _label(self) -> str:
@@ -475,10 +476,11 @@ def quantize_int8(embedding: npt.NDArray[np.floating[Any]]) -> tuple[npt.NDArray
     return np.rint(embedding / scale).astype(np.int8), scale
 
 
-def format_realtime_factor(video_seconds: float, elapsed_seconds: float) -> str:
-    """Format the processing speed: `×3.9 real time`."""
+def format_realtime_factor(video_seconds: float, elapsed_seconds: float, *, is_short: bool = False) -> str:
+    """Format the processing speed: `×3.9 real time`, or `×3.9` in the short form."""
     factor = video_seconds / elapsed_seconds
-    return f"×{factor:.2g} real time" if factor < 10 else f"×{factor:.0f} real time"
+    number = f"×{factor:.2g}" if factor < 10 else f"×{factor:.0f}"
+    return number if is_short else f"{number} real time"
 
 
 def _take_predictions(

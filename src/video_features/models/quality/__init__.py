@@ -24,7 +24,7 @@ from ...media import MediaSource, ReadOptions
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
 from ...model_info.model_facts import ModelFacts
-from ...results.quality_measures import MEASURE_UNITS, QUALITY
+from ...results.quality_measures import MEASURE_UNITS, QUALITY, STEPS_PER_SECOND
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import VisualSettings, setting
 from ...settings.feature_settings import check_stream_selector
@@ -49,7 +49,6 @@ CARD = ModelCard(
 )
 # Saved with the outputs. Increment it when a measure changes, so that old and new values are never mixed.
 MEASURES_VERSION = "2"
-STEPS_PER_SECOND = 5
 
 
 @dataclass(frozen=True, kw_only=True)
