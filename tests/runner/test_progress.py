@@ -181,10 +181,9 @@ def test_a_terminal_of_unknown_size_gets_lines(clock: Clock, terminal: Callable[
     clock.now += 10.0
     observer = ProgressObserver(1, started_at=90.0)
     observer.waiting()
-    observer.logged("Loading resnet50 on CPU (2 cores) with OpenVINO")
     clock.now += 30.0
     observer.waiting()
-    assert file.getvalue() == "Starting: 0%, [00:20<?]\nLoading: 0%, [00:50<?]\n"
+    assert file.getvalue() == "Starting: 0%, [00:20<?]\nStarting: 0%, [00:50<?]\n"
 
 
 def test_notebook_without_ipywidgets_gets_a_text_bar(

@@ -60,7 +60,6 @@ class ProgressObserver(Observer):
         self._total = total
         self._started_at = time.monotonic() if started_at is None else started_at
         self._decoding_since: float | None = None
-        self._step = "Starting"  # displayed until a worker is ready
         self._step_message = ""  # displayed in place of the bar, until the run advances
         self._devices: dict[str, DeviceLabel] = {}  # by worker
         self._videos: dict[str, _VideoProgress] = {}  # by worker, most recently updated last
@@ -84,9 +83,6 @@ class ProgressObserver(Observer):
         """In a terminal, display a message in place of the bar until the run advances. Any thread may call this."""
         self._step_message = message
         self._draw_step(message)
-
-    def logged(self, message: str) -> None:
-        self._step = message.partition(" ")[0]  # "Loading", "Converting"; the full message is logged elsewhere
 
     def ready(self, worker: str, device: DeviceLabel) -> None:
         self._devices[worker] = device
@@ -148,7 +144,7 @@ class ProgressObserver(Observer):
             return
         interval = BAR_INTERVAL_SECONDS if self._bar_class else LINE_INTERVAL_SECONDS
         self._next_update = now + interval
-        label = describe_worker_devices(self._devices.values()) if self._devices else self._step
+        label = describe_worker_devices(self._devices.values()) if self._devices else "Starting"
         fraction = None
         if self._total:  # stay at 99% until the last video's outputs are written
             fraction = 1.0 if self._num_ended >= self._total else min(0.99, self._position / self._total)

@@ -45,9 +45,6 @@ class Observer:
     def __init__(self) -> None:
         self.seconds: defaultdict[str, float] = defaultdict(float)
 
-    def logged(self, message: str) -> None:
-        """A worker has logged a step, such as `Loading resnet50 on CPU (8 cores) with OpenVINO`."""
-
     def ready(self, worker: str, device: DeviceLabel) -> None:
         """A worker has loaded its models."""
 

@@ -59,14 +59,9 @@ class LogForwarder(logging.Handler):
 
 
 class LogRelay:
-    """Logs workers' messages in the parent process. A message that several workers send is logged only once.
+    """Logs workers' messages in the parent process. A message that several workers send is logged only once."""
 
-    Args:
-        on_step: Called with each message at the level INFO.
-    """
-
-    def __init__(self, on_step: Callable[[str], object] = lambda message: None) -> None:
-        self._on_step = on_step
+    def __init__(self) -> None:
         self._history: deque[str] = deque(maxlen=LOG_HISTORY_SIZE)
 
     def log(self, worker: str, entry: LogMessage) -> None:
@@ -80,8 +75,6 @@ class LogRelay:
         elif key not in self._history:
             self._history.append(key)
             logger.log(entry.level, "%s", entry.message)
-            if entry.level == logging.INFO:
-                self._on_step(entry.message)
 
 
 class _Sender:

@@ -47,7 +47,7 @@ class WorkerPool[W: Worker](ABC):
         self._retries = RetryQueue()
         self._completed: list[Completed] = []
         self._deaths: dict[int, int] = {}  # {index of a retried task: how many workers it may have killed}
-        self._log_relay = LogRelay(observer.logged)
+        self._log_relay = LogRelay()
 
     @abstractmethod
     def has_room(self) -> bool: ...
