@@ -43,6 +43,7 @@ nav:
       - parity.md
   - Look up: # docs/generator/site_hook.py adds a page for each command and model
       - troubleshooting.md
+      - reference/terms.md
       - cli.md
       - api.md
       - settings.md

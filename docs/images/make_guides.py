@@ -1,6 +1,6 @@
 """Run the guides' commands on real footage and speech: print their output for the pages, and save their figures.
 
-    PYTHONPATH=tests python docs/images/make_guides.py [captions classify compare duplicates speech table]
+    PYTHONPATH=tests python docs/images/make_guides.py [captions classify compare duplicates speech table training]
 
 Needs the environment of `make test-all`, with ffmpeg, chromium and the recordings of
 tests/support/media/spoken_audio.py.
@@ -39,13 +39,13 @@ FILTERS = {"clean": "null", "blurred": "gblur=sigma=2", "noisy": "noise=alls=25:
 FVD_FRAMES = 16
 
 
-def run(command: str) -> None:
+def run(command: str, *, exit_code: int = 0) -> None:
     print(f"$ {command}", flush=True)
-    subprocess.run(command, shell=True, check=True, stderr=subprocess.STDOUT)
+    assert subprocess.run(command, shell=True, check=False, stderr=subprocess.STDOUT).returncode == exit_code
 
 
 def transcode(sample: str, target: str, *options: str) -> None:
-    Path(target).parent.mkdir(exist_ok=True)
+    Path(target).parent.mkdir(parents=True, exist_ok=True)
     subprocess.run(["ffmpeg", "-v", "error", "-i", packaged_video(sample), *options, target], check=True)
 
 
@@ -143,8 +143,22 @@ def table() -> None:
         save_screenshot("quality.png", f"{address}#/videos/bikes.mp4", height=1000)
 
 
+def training() -> None:
+    """Each shot gives one video per class, and two shots are held out. One video is silent, and one is corrupt."""
+    for name, (sample, start) in SHOTS.items():
+        shot = f"trim=start={start}:duration=1.8,setpts=PTS-STARTPTS,scale=-2:224"
+        split = "val" if name in ("e", "f") else "train"
+        for label, filters in FILTERS.items():
+            audio = ["-an"] if (name, label) == ("b", "clean") else ["-map", "1:a", "-shortest"]
+            options = ["-i", str(packaged_video("bigbuckbunny")), "-map", "0:v", "-vf", f"{shot},{filters}", *audio]
+            transcode(sample, f"data/{split}/{label}/{name}.mp4", *options)
+    Path("data/train/noisy/g.mp4").write_bytes(Path("data/val/noisy/f.mp4").read_bytes()[:10_000])
+    run("video-features extract clip data/ -r --fps 2 -o training", exit_code=1)
+    run("video-features classify training --labels data/")
+
+
 def main() -> None:
-    guides = {guide.__name__: guide for guide in (captions, classify, compare, duplicates, speech, table)}
+    guides = {guide.__name__: guide for guide in (captions, classify, compare, duplicates, speech, table, training)}
     for name in sys.argv[1:] or guides:
         with tempfile.TemporaryDirectory() as folder:
             os.chdir(folder)

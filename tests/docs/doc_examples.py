@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import replace
 from itertools import cycle, pairwise
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from unittest import mock
 
 import click
@@ -48,6 +48,8 @@ SETUP_LINES = (
     "pip install .[demo,transformers]",
     "video-features demo",
 )
+# In the output of a `console` block, this shows that its last command exits with an error.
+SHOWN_FAILURE = re.compile(r"^(?:Error|failed): ", flags=re.MULTILINE)
 FILE_PRINTERS = ("cat", "head")
 CODE_LANGUAGES = ("python", "sh", "console")
 DATA_LANGUAGES = ("text", "csv", "yaml", "toml")
@@ -232,6 +234,11 @@ def install_fake_models(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("video_features.extraction.inference.model_host.resolve_weights", resolve_weights)
 
 
+def make_distinct(video: Path, index: int) -> None:
+    """Append a padding box to an MP4 file, because `classify` keeps identical files in one fold."""
+    video.write_bytes(video.read_bytes() + b"\0\0\0\x09free" + bytes([index]))
+
+
 @pytest.fixture(scope="module")
 def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A folder with a video under every name that the pages use: 4 s at 25 fps, 160×128, with audio."""
@@ -253,6 +260,9 @@ def videos(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ):
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(folder / "video.mp4", folder / name)
+    for index, name in enumerate(("run/1.mp4", "run/2.mp4", "swim/3.mp4", "swim/4.mp4")):
+        (folder / "sports" / name).parent.mkdir(parents=True, exist_ok=True)
+        make_distinct(shutil.copy(folder / "video.mp4", folder / "sports" / name), index)
     shutil.copytree(ROOT / "examples", folder / "examples")
     (folder / "footage").mkdir()
     shutil.copy(packaged_video("carphone_pristine"), folder / "footage")  # `quality` needs real motion
@@ -368,33 +378,43 @@ def run_page(page: str, folder: Path) -> dict[str, Any]:
     return session
 
 
-def iter_examples(page: str) -> Iterator[tuple[str, str]]:
-    """Yield the language and the code of each runnable block, and of each command in a sentence, in order."""
+class Example(NamedTuple):
+    language: str
+    code: str
+    ends_in_failure: bool = False
+
+
+def iter_examples(page: str) -> Iterator[Example]:
+    """Yield each runnable block, and each command in a sentence, in order."""
     for match in re.finditer(f"{BLOCK.pattern}|{INLINE_COMMAND.pattern}", page, flags=BLOCK.flags):
         _, _, inline = match.groups()
         if inline is None:
-            yield from runnable_blocks(match[0])
+            for language, code in runnable_blocks(match[0]):
+                yield Example(language, code, ends_in_failure=bool(SHOWN_FAILURE.search(match[0])))
         elif INLINE_EXAMPLE.match(inline):
-            yield "sh", inline
+            yield Example("sh", inline)
 
 
 def run_examples(text: str, folder: Path, session: dict[str, Any]) -> None:
     """Run the examples of a page, or of its next section. A model file that a command names is saved instead."""
     _save_yaml_files(text, folder)
-    for language, code in iter_examples(text):
+    for language, code, ends_in_failure in iter_examples(text):
         model = re.search(r'^    name = "(\w+)"', code, flags=re.MULTILINE)
         if language == "sh":
-            _run_shell(code, folder)
+            _run_shell(code, folder, ends_in_failure=ends_in_failure)
         elif model and f"extract {model[1]}.py" in text:
             _write(folder / f"{model[1]}.py", code)
         else:
             _run_python(code, session)
 
 
-def _run_shell(code: str, folder: Path) -> None:
-    for line in shell_lines(code):
+def _run_shell(code: str, folder: Path, *, ends_in_failure: bool) -> None:
+    lines = shell_lines(code)
+    for number, line in enumerate(lines, 1):
         if _prints_file(line):
             assert (folder / line.split()[-1]).read_bytes(), line
+        elif ends_in_failure and number == len(lines):
+            assert run_example_command(_words(line), folder) == 1, line
         else:
             assert run_example_command(_words(line), folder) in (0, None), line
 

@@ -21,6 +21,7 @@ from doc_examples import (
     fake_models,
     find_untested,
     inline_commands,
+    make_distinct,
     parse,
     parse_all,
     run_examples,
@@ -143,6 +144,12 @@ def test_planted_conflict_fails(
     assert "other settings" in str(failure.value) + caplog.text + capsys.readouterr().err
 
 
+def test_a_command_must_fail_if_its_block_shows_an_error(workdir: Path, fake_models: None) -> None:
+    page = "```console\n$ video-features extract clip video.mp4 --fps 1 -o features\nError: other values\n```\n"
+    with pytest.raises(AssertionError, match="--fps 1"):
+        run_page(page, workdir)
+
+
 def save_hub_models(monkeypatch: pytest.MonkeyPatch) -> None:
     """Save a small SigLIP and DINOv2 for their configurations. A folder hides the Hub repository of the same name."""
     import transformers
@@ -183,10 +190,9 @@ def test_examples_run(page: Path, workdir: Path, fake_models: None, monkeypatch:
         shutil.copy("a.mp4", "d.mp4")
     if page.name == "view.md":  # compares two of the reader's tables
         shutil.copy("labels.csv", "predicted.csv")
-    if page.name == "classify.md":  # identical files would share one fold
+    if page.name == "classify.md":
         for index, video in enumerate([*workdir.glob("*.mp4"), *workdir.glob("ucf/*/*.avi")]):
-            padding_box = b"\0\0\0\x09free" + bytes([index])
-            video.write_bytes(video.read_bytes() + padding_box)
+            make_distinct(video, index)
     run_page(text, workdir)
 
 

@@ -1,4 +1,4 @@
-"""The head of docs/training.md learns from saved features, and ignores the padding of its batches."""
+"""The head of docs/training.md learns from class folders with a corrupt video, and ignores its batches' padding."""
 
 from __future__ import annotations
 
@@ -35,25 +35,24 @@ def embed_mean_color(runtime: FakeRuntime, frames: Sequence[Any]) -> tuple[Any, 
 def test_head_learns_and_ignores_padding(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fake_models: None) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(FakeRuntime, "forward", embed_mean_color)
-    lines = ["path,label,split"]
     for color in COLORS:
         for length, split in SPLIT_BY_LENGTH.items():
-            write_color_video(f"{color}_{length}.mp4", color, length)
-            lines.append(f"{color}_{length}.mp4,{color},{split}")
-    lines.append("video.mp4,green,unused")  # the README's video is extracted again, but not trained on
-    Path("labels.csv").write_text("\n".join(lines))
+            Path("data", split, color).mkdir(parents=True, exist_ok=True)
+            write_color_video(f"data/{split}/{color}/{length}.mp4", color, length)  # without audio
+    Path("data/train/red/corrupt.mp4").write_text("damaged")
     write_color_video("video.mp4", "green", 4)
 
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(0)
         session = run_page(GUIDE.read_text(encoding="utf-8"), tmp_path)
 
+    assert len(session["train_loader"].dataset) == 6
     assert session["loss"] < 0.1  # guessing among three classes gives ln 3 = 1.1
     assert session["accuracy"] == 1
     assert session["prediction"] == "green"
 
     embeddings, mask, labels = next(iter(session["val_loader"]))
-    assert [session["classes"][label] for label in labels] == ["red", "red", "green", "green", "blue", "blue"]
+    assert [session["classes"][label] for label in labels] == ["blue", "blue", "green", "green", "red", "red"]
     assert mask.tolist() == [[True, False, False], [True, True, True]] * 3
     padded = session["head"](embeddings, mask)[0]
     alone = session["head"](embeddings[:1, :1], mask[:1, :1])[0]

@@ -8,7 +8,7 @@ from typing import Any
 
 import av
 import pytest
-from doc_examples import BLOCK, commands
+from doc_examples import BLOCK, SHOWN_FAILURE, commands
 
 from support.outputs.viewer_run import fetch_when_indexed, serving
 from support.running import run_in_terminal
@@ -18,7 +18,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.downloads]
 
 TUTORIAL = Path(__file__).parents[2] / "docs" / "tutorial.md"
 # The lines of a command's output that depend neither on the machine nor on rounding.
-STABLE_LINE = re.compile(r"^(?:\d+ done.* failed|(?:videos:|hits\.csv:|Saved|  clip).*)", flags=re.MULTILINE)
+STABLE_LINE = re.compile(
+    r"^(?:\d+ done.* failed|(?:Error:|  - \d+ outputs|videos:|hits\.csv:|Saved|  clip).*)", flags=re.MULTILINE
+)
 LAST_SHOTS_SECONDS = 7.48  # in bikes.mp4, the bicycle leans against a wall from here on (model-labelled)
 
 
@@ -45,7 +47,7 @@ def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             continue
         screen = run_in_terminal(name, *arguments)
         output = "\n".join(screen.lines).replace("\\", "/")
-        assert screen.exit_code == 0, output
+        assert screen.exit_code == (1 if SHOWN_FAILURE.search(shown) else 0), output
         expected = STABLE_LINE.findall(shown)
         assert expected and STABLE_LINE.findall(output) == expected
 
