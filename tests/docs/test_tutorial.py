@@ -24,7 +24,7 @@ STABLE_LINE = re.compile(
 LAST_SHOTS_SECONDS = 7.48  # in bikes.mp4, the bicycle leans against a wall from here on (model-labelled)
 
 
-def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     try:
         load("clip", device="cpu", runtime="torch")
     except WeightsError as error:
@@ -51,7 +51,7 @@ def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         expected = STABLE_LINE.findall(shown)
         assert expected and STABLE_LINE.findall(output) == expected
 
-    assert session["features"].embeddings.shape == (10, 512)  # 250 frames at 25 fps
+    assert "(10, 512)" in capsys.readouterr().out.splitlines()  # 250 frames at 25 fps
     assert Path(session["hit"].path).name == "bigbuckbunny.mp4"
     (hit,) = read_segment_table("hits.csv")
     assert Path(hit.path).name == "bikes.mp4" and hit.start_seconds >= LAST_SHOTS_SECONDS
