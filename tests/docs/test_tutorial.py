@@ -8,7 +8,7 @@ from typing import Any
 
 import av
 import pytest
-from doc_examples import BLOCK, commands
+from doc_examples import BLOCK, SHOWN_FAILURE, commands
 
 from support.outputs.viewer_run import fetch_when_indexed, serving
 from support.running import run_in_terminal
@@ -18,11 +18,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.downloads]
 
 TUTORIAL = Path(__file__).parents[2] / "docs" / "tutorial.md"
 # The lines of a command's output that depend neither on the machine nor on rounding.
-STABLE_LINE = re.compile(r"^(?:\d+ done.* failed|(?:videos:|hits\.csv:|Saved|  clip).*)", flags=re.MULTILINE)
+STABLE_LINE = re.compile(
+    r"^(?:\d+ done.* failed|(?:Error:|  - \d+ outputs|videos:|hits\.csv:|Saved|  clip).*)", flags=re.MULTILINE
+)
 LAST_SHOTS_SECONDS = 7.48  # in bikes.mp4, the bicycle leans against a wall from here on (model-labelled)
 
 
-def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     try:
         load("clip", device="cpu", runtime="torch")
     except WeightsError as error:
@@ -45,11 +47,11 @@ def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             continue
         screen = run_in_terminal(name, *arguments)
         output = "\n".join(screen.lines).replace("\\", "/")
-        assert screen.exit_code == 0, output
+        assert screen.exit_code == (1 if SHOWN_FAILURE.search(shown) else 0), output
         expected = STABLE_LINE.findall(shown)
         assert expected and STABLE_LINE.findall(output) == expected
 
-    assert session["features"].embeddings.shape == (10, 512)  # 250 frames at 25 fps
+    assert "(10, 512)" in capsys.readouterr().out.splitlines()  # 250 frames at 25 fps
     assert Path(session["hit"].path).name == "bigbuckbunny.mp4"
     (hit,) = read_segment_table("hits.csv")
     assert Path(hit.path).name == "bikes.mp4" and hit.start_seconds >= LAST_SHOTS_SECONDS
