@@ -166,7 +166,7 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
         (RTX_5090, CU126, 13010, "no kernels for GeForce RTX 5090", "--torch-backend cu132"),
         (A100, CU132, 12020, "supports CUDA 12.2, but the installed PyTorch needs CUDA 13.2", "--torch-backend cu126"),
         (RTX_5090, CU132, 12080, "supports CUDA 12.8", "--torch-backend cu128"),
-        (V100, CU126, 11040, "supports CUDA 11.4", "--torch-backend cu118"),
+        (V100, CU126, 11040, "supports CUDA 11.4", "Update the NVIDIA driver"),
         (RTX_4090, CPU_BUILD, 13000, "CPU build", "--torch-backend cu132"),
         (ORIN, CU126_ARM, 12060, "no kernels for Orin", "JetPack"),
         (ORIN, CU132, 12060, "supports CUDA 12.6", "JetPack"),

@@ -32,7 +32,6 @@ TORCH_BUILDS = (
     ("cu132", (13, 0), range(75, 130)),
     ("cu126", (12, 0), range(50, 100)),  # until PyTorch 2.14
     ("cu128", (12, 8), range(100, 130)),  # until 2.11
-    ("cu118", (11, 0), range(50, 100)),  # until 2.7
 )
 
 
@@ -169,4 +168,6 @@ def _install_advice(gpu: NvidiaGpu) -> str:
                 f'Install a matching build with uv (pip install uv): uv pip install --python "{sys.executable}" '
                 f"--torch-backend {build} --reinstall-package torch --reinstall-package torchvision torch torchvision"
             )
+    if any(gpu.capability in capabilities for _, _, capabilities in TORCH_BUILDS):
+        return "Update the NVIDIA driver: no supported release of PyTorch runs on this one"
     return "See https://pytorch.org/get-started/locally/ for the GPUs and drivers that PyTorch supports"
