@@ -76,7 +76,7 @@ def test_first_line_names_the_models(tmp_path: Path, caplog: pytest.LogCaptureFi
 )
 def test_only_small_models_share_a_small_gpu(words: str, expected: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        "video_features.cli.runs.extract.assign_gpu_processes", lambda are_small: [f"small: {are_small}"]
+        "video_features.cli.runs.gpu_placement.assign_gpu_processes", lambda are_small: [f"small: {are_small}"]
     )
     assert f"'small: {expected}'" in command("extract", *words.split(), "a.mp4", "--isolate").output
 
@@ -86,7 +86,7 @@ def test_a_machine_with_several_gpus_uses_all_of_them(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        "video_features.cli.runs.extract.assign_gpu_processes", lambda are_small: ["cpu", "cpu"]
+        "video_features.cli.runs.gpu_placement.assign_gpu_processes", lambda are_small: ["cpu", "cpu"]
     )  # no GPU
     videos = [write_video(tmp_path / f"{name}.mp4", gray_frames(3)) for name in "abc"]
     words = ("extract", "colour", *videos, "--isolate", "--output")

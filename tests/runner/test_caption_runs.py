@@ -158,7 +158,7 @@ def test_each_gpu_gets_one_process(checkpoint, monkeypatch):
         devices.extend(request.run.devices)
 
     devices, gpus = [], ["cuda:0", "cuda:1"]
-    monkeypatch.setattr("video_features.cli.runs.extract.assign_gpu_processes", lambda are_small: gpus * 3)
+    monkeypatch.setattr("video_features.cli.runs.gpu_placement.assign_gpu_processes", lambda are_small: gpus * 3)
     monkeypatch.setattr("video_features.cli.runs.extract.run_and_report", record)
     run_line(f"extract caption a.mov b.mov --model {checkpoint('smolvlm').as_posix()} --isolate")
     assert devices == gpus

@@ -176,7 +176,7 @@ def test_model_that_could_switch_to_tiles_gets_no_added_workers(advise_on_gpus, 
 )
 def test_only_a_command_without_a_chosen_number_may_add_workers(options, expected, monkeypatch):
     run_and_report = Mock(return_value=0)
-    monkeypatch.setattr("video_features.cli.runs.extract.assign_gpu_processes", lambda are_small: ["cuda:0"])
+    monkeypatch.setattr("video_features.cli.runs.gpu_placement.assign_gpu_processes", lambda are_small: ["cuda:0"])
     monkeypatch.setattr("video_features.cli.runs.extract.run_and_report", run_and_report)
     assert run_cli("extract", "resnet", "videos", "--isolate", *options.split()).exit_code == 0
     assert run_and_report.call_args.args[0].may_add_workers == expected

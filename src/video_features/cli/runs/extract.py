@@ -7,11 +7,10 @@ The settings are declared in `settings/`. `_utils/option_names.py` gives some of
 from __future__ import annotations
 
 import dataclasses
-import logging
 import os
 import sys
 from collections.abc import Container, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -26,9 +25,6 @@ from ...models import lookup, registry
 from ...models.custom.arguments import open_features
 from ...models.custom.base import FeatureRef
 from ...outputs.formats import describe_formats
-from ...runner.request import Request
-from ...runtimes.devices import Device, assign_gpu_processes, available_devices, choose_device
-from ...runtimes.gpu_lock import try_locking_gpu
 from ...settings import RunSettings
 from ...settings.feature_settings import DEFAULT_METAVAR
 from ...settings.model_kwargs import ModelKwargs
@@ -41,16 +37,12 @@ from ...settings.parsing import (
 )
 from ...settings.shared import is_shared
 from ...settings.validation import get_type_hints, is_switch, list_choices, union_members
-from ...settings.vision_language_settings import count_requests, needs_whole_gpu
-from ...settings.visual_settings import has_small_footprint
-from ...storage.paths.member_paths import is_archive
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
 from .config import CLI_DEFAULTS, CONFIG_OPTION, VIDEO_LIST_KEY, ParsedConfig, load_config_file, prepend_features
+from .gpu_placement import placed_on_gpus
 from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption, NamedPartsOption
 from .run_job import report_dry_run, run_and_report
-
-log = logging.getLogger(__name__)
 
 # Options can also be spelled like the settings: --batch_size as well as --batch-size.
 CONTEXT_SETTINGS = {
@@ -375,11 +367,8 @@ def _run_extract(
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")
         if dry_run:
             return report_dry_run(request)
-        with ExitStack() as locks:
-            run = _spread_over_gpus(request, locks)
-            may_add_workers = _leaves_workers_open(request.run) and None not in run.device_names
-            request = dataclasses.replace(request, run=run, may_add_workers=may_add_workers)
-            return run_and_report(request, as_json=log_json, profile=profile, quiet=quiet)
+        with placed_on_gpus(request) as placed:
+            return run_and_report(placed, as_json=log_json, profile=profile, quiet=quiet)
 
 
 def _check_inputs(names: list[str], paths: tuple[str, ...], list_files: list[str]) -> None:
@@ -425,56 +414,3 @@ def _keep_spelling_of(config_keys: set[str], written_keys: Iterable[str]) -> Ite
         if named and named <= config_keys:
             raise SettingsError(render(error, ConfigKeys(find_spellings(written_keys)))) from error
         raise
-
-
-def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
-    """Fill all local GPUs with processes, or the first GPU for `--device cuda`, with at most one process per video."""
-    run, videos = request.run, request.videos
-    if run.engine != "local" or run.devices is not None or not run.in_processes:
-        return run
-    if run.on_extraction == "print":  # printed features are unlabeled, and only a single process keeps them in order
-        return run
-    if run.workers is None and any(map(count_requests, request.features.values())):
-        return run  # each process would have `batch_size` requests in flight
-    # Start no more processes than there are videos, because CPU cores are divided among all processes. The number of
-    # videos is known only if all inputs are files, since a folder may hold many videos.
-    max_processes = run.workers or sys.maxsize
-    if isinstance(videos, tuple) and videos and all(map(_is_one_video, videos)):
-        max_processes = min(max_processes, len(videos))
-    if run.workers is not None:
-        run = dataclasses.replace(run, workers=max_processes)
-    are_small = all(map(has_small_footprint, request.features.values()))
-    is_one_per_gpu = any(map(needs_whole_gpu, request.features.values()))
-    gpus = []
-    if run.device is None:
-        gpus = assign_gpu_processes(are_small=are_small)
-        if is_one_per_gpu:
-            gpus = list(dict.fromkeys(gpus))
-        gpus = gpus[:max_processes]
-    elif run.device in ("cuda", "gpu"):
-        gpu = choose_device(run.device)
-        gpus = assign_gpu_processes(are_small=are_small, only=gpu)[: 1 if is_one_per_gpu else max_processes]
-        _report_idle_gpus(gpu)
-        if len(gpus) > 1 and run.workers is None and not locks.enter_context(try_locking_gpu(gpu)):
-            log.info("Using one worker, because another command already fills %s", gpu)
-            return run
-    if len(gpus) > 1:
-        return dataclasses.replace(run, device=None, devices=tuple(gpus))
-    if not gpus:
-        return run
-    return dataclasses.replace(run, device=gpus[0])
-
-
-def _leaves_workers_open(run: RunSettings) -> bool:
-    """Return whether the user has chosen no number of processes. Several shards may share the machine."""
-    return run.workers is None and run.devices is None and run.shard is None and run.device in (None, "cuda", "gpu")
-
-
-def _is_one_video(path: object) -> bool:
-    return os.path.isfile(str(path)) and not is_archive(str(path))  # noqa: PTH113
-
-
-def _report_idle_gpus(used: Device) -> None:
-    idle = [str(device) for device in available_devices() if device.type == "cuda" and device != used]
-    if idle:
-        log.info("Using %s, and leaving %s idle; without --device, a run uses all GPUs", used, ", ".join(idle))
