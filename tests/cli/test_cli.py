@@ -17,6 +17,7 @@ from video_features import SettingsError, Video
 from video_features.cli import reference as reference_cli
 from video_features.cli.main import cli
 from video_features.cli.reference import dotlist_to_request, parse_dotlist
+from video_features.model_info.model_catalog import WELL_KNOWN
 from video_features.models import registry
 
 MAIN = Path(__file__).parents[2] / "main.py"
@@ -35,9 +36,11 @@ def video(tmp_path: Path) -> Path:
     return write_video(tmp_path / "grey.mp4", gray_frames(10))
 
 
-def test_help_shows_first_steps_and_every_feature() -> None:
+def test_help_shows_first_steps_and_points_to_every_feature() -> None:
     assert "video-features extract resnet video.mp4" in invoke("--help").output
-    listing = invoke("extract", "--help").output
+    general = invoke("extract", "-h").output
+    assert len(general.splitlines()) <= 50 and "  video-features models\n" in general
+    listing = invoke("models").output
     assert all(name in listing for name in registry.names())
     settings = invoke("extract", "clip", "--help").output
     assert "parquet" in settings
@@ -50,6 +53,25 @@ def test_short_help_has_only_the_common_options() -> None:
     assert all(option in short for option in ("--model", "--fps", "--output", "--help"))
     assert all(f"  {option} " in short for option in ("--sampling", "--modules", "--normalize"))
     assert "--tone-map" in full and "--tone-map" not in short
+
+
+def read_help(feature: str) -> str:
+    return " ".join(invoke("extract", feature, "-h").output.split())
+
+
+@pytest.mark.parametrize("name", WELL_KNOWN)
+def test_help_shows_the_model_of_a_short_name_as_the_default(name: str) -> None:
+    text = read_help(name)
+    assert "(required)" not in text
+    assert f"[default:{WELL_KNOWN[name].model}]" in text.replace(" ", "")
+
+
+def test_help_offers_only_the_model_options_that_work() -> None:
+    assert "(required)" in read_help("hf_video")
+    assert "--model " not in read_help("facebook/dinov2-small")  # a second model would be refused
+    several = read_help("siglip,dinov2")
+    assert "--siglip.model " in several and "--dinov2.model " in several
+    assert "--model " not in several and "(required)" not in several
 
 
 def test_short_help_of_captions_has_the_options_of_its_guide() -> None:

@@ -128,7 +128,7 @@ print(json.dumps(ends))
 """
 HELP = {
     "--help": "First steps",
-    "extract --help": "torchvision_video",
+    "extract --help": "siglip",
     "models": "torchvision_video",
     "status --help": "FOLDER",
     "weights --help": "fetch",

@@ -21,6 +21,7 @@ from ..._utils.hints import EXTRACT, ConfigKeys, render
 from ..._utils.option_names import ALL_ALIASES, find_spellings, preferred_option, to_option
 from ...errors import SettingsError
 from ...messages import ALIASES, to_message
+from ...model_info.model_catalog import WELL_KNOWN
 from ...models import lookup, registry
 from ...models.custom.arguments import open_features
 from ...models.custom.base import FeatureRef
@@ -72,11 +73,6 @@ class FeatureGroup(click.Group):
         own = filter(None, (option.get_help_record(ctx) for option in self.get_params(ctx)))
         with formatter.section("Common options"):
             formatter.write_dl([*USUAL_OPTIONS.items(), *own])
-        self.format_commands(ctx, formatter)
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Features"):
-            formatter.write_dl([(name, registry.summary(name)) for name in registry.names()])
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return registry.names()
@@ -124,8 +120,11 @@ def extract() -> None:
       video-features extract clip,resnet *.mp4 --clip.model RN50
       video-features extract --recipe thumos14-i3d *.mp4
 
-    FEATURE is one of the features below, or a model: a name from `video-features models`, a timm model, a Hugging
-    Face repository, a checkpoint folder, or a Python file with your own model (my_model.py or my_model.py:Name).
+    FEATURE is a name such as siglip, dinov2, xclip or whisper. It can also be a timm model, a Hugging Face repository,
+    a checkpoint folder, or a Python file with your own model (my_model.py or my_model.py:Name). To list the names:
+
+    \b
+      video-features models
 
     PATH is a video or audio file in any format that FFmpeg reads, a folder of videos or images, or a URL. With
     several comma-separated features, one decoding pass usually serves all; --FEATURE.SETTING applies a setting to one
@@ -154,7 +153,7 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
         callback=run,
         params=[
             click.Argument(["paths"], nargs=-1, metavar="PATH…", shell_complete=completion.complete_file),
-            *_feature_options(features),
+            *_feature_options(selections),
             _make_option(
                 "file_with_video_paths",
                 _option_names("file_with_video_paths", taken),
@@ -203,12 +202,14 @@ def _reporting_flags() -> list[click.Option]:
     return [click.Option(names, is_flag=True, help=help) for names, help in flags.items()]
 
 
-def _feature_options(features: dict[str, FeatureRef]) -> Iterator[click.Option]:
+def _feature_options(selections: dict[str, lookup.Selection]) -> Iterator[click.Option]:
     """Yield `--SETTING` and `--NAME.SETTING` for every setting.
 
     The help lists `--SETTING` if all extractors share the setting, and `--NAME.SETTING` otherwise.
-    `--FEATURE.SETTING` is accepted too. `features` maps each extractor's name to its feature.
+    `--FEATURE.SETTING` is accepted too.
     """
+    features = {name: selection.feature for name, selection in selections.items()}
+    selected_models = {name: selection.model for name, selection in selections.items() if selection.model}
     taken = _setting_names(features.values())
     classes = {str(feature): registry.family(feature).Settings for feature in features.values()}
     fields = {feature: {field.name: field for field in get_ordered_fields(cls)} for feature, cls in classes.items()}
@@ -220,17 +221,34 @@ def _feature_options(features: dict[str, FeatureRef]) -> Iterator[click.Option]:
     for setting, owners in owners_by_setting.items():
         owner = min(owners, key=lambda owner: _rank_declaration(classes[owner], fields[owner][setting]))
         field = fields[owner][setting]
-        if all(own_fields.get(setting) is field for own_fields in fields.values()):
+        # With several extractors, a plain `--model` does not replace a model that a name has selected.
+        needs_prefix = is_model_field(field) and bool(selected_models) and len(selections) > 1
+        if not needs_prefix and all(own_fields.get(setting) is field for own_fields in fields.values()):
             common_to_all.add(setting)
-        yield from _setting_options(classes[owner], field, owners, taken, hidden=setting not in common_to_all)
+        for option in _setting_options(classes[owner], field, owners, taken, hidden=setting not in common_to_all):
+            if is_model_field(field) and len(selections) == 1 and selected_models:
+                ((name, selection),) = selections.items()
+                _describe_model_option(option, name, selection)
+            yield option
     feature_by_prefix = {name: str(feature) for name, feature in features.items()}
     feature_by_prefix |= {feature: feature for feature in classes}
     for name, feature in feature_by_prefix.items():
         for field in fields[feature].values():
             hidden = field.name in common_to_all or name not in features
-            yield from _setting_options(
+            for option in _setting_options(
                 classes[feature], field, [feature], fields[feature], prefix=f"{name}.", hidden=hidden
-            )
+            ):
+                if is_model_field(field) and name in selected_models:
+                    _describe_model_option(option, name, selections[name])
+                yield option
+
+
+def _describe_model_option(option: click.Option, name: str, selection: lookup.Selection) -> None:
+    """Adapt the help of `--model` to a name that has already selected a model. Only a short name allows another."""
+    if name.casefold() in WELL_KNOWN:
+        option.help = f"Another checkpoint, on the Hugging Face Hub or in a folder.  [default: {selection.model}]"
+    else:
+        option.hidden = True
 
 
 def _rank_declaration(cls: type, field: dataclasses.Field[Any]) -> tuple[bool, bool]:
