@@ -52,7 +52,7 @@ def test_metadata_labels_the_clips_and_keeps_their_sources_together(has_journal:
     expected = {f"{name}{third}": LABELS[name] for name in SOURCES for third in range(3)}
     assert {Path(row.path).stem: row.columns["true_label"] for row in result.predictions} == expected
     assert count_folds_by_source(result) == dict.fromkeys(SOURCES, 1)
-    assert "come from 4 source videos" in repr(result)
+    assert "come from 4 source videos" in repr(result) and "recording or subject" not in repr(result)
     assert_warnings(result.warnings)
 
 

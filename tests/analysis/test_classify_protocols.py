@@ -138,7 +138,7 @@ def test_groups_from_paths_give_the_figures_of_scikit_learn(dataset, options):
 
 
 def test_report_asks_for_groups(dataset):
-    assert "clips of one recording or subject need --group" in check_line("classify out --labels data")
+    assert "--group keeps them in one fold" in check_line("classify out --labels data")
 
 
 def test_evaluated_time_steps_are_not_smoothed_and_include_the_background():
@@ -163,8 +163,8 @@ def test_videos_without_features_and_lost_classes_are_reported(dataset):
         touch(path)
     save("data/d/1.mp4", VECTORS[:1], feature="other")
     result = classify("out", "data", feature="net")
-    phrases = "no saved features for 3 labeled videos", "net: no embeddings for 1 labeled video", "embeddings: 'c', 'd'"
-    assert_warnings(result.warnings, *phrases)
+    assert_warnings(result.warnings, "no saved features for 3 labeled videos", "net: no embeddings for 1 labeled video")
+    assert_warnings(result.warnings, "all labeled videos of these classes: 'c'", "videos of these classes: 'd'")
     assert result.as_json()["missing_videos"] == 4 and "Left out: 4 labeled videos" in repr(result)
 
 
@@ -175,9 +175,8 @@ def test_held_out_videos_without_features_are_reported():
     touch("data/test/b/2.mp4")
     assert_warnings(classify("out", "data").warnings, "the 2 videos in test/CLASS, so that split is not evaluated")
     save("data/test/a/1.mp4", VECTORS[:1])
-    assert_warnings(
-        classify("out", "data").warnings, "1 labeled video", "all held-out videos of these classes lack embeddings: 'b'"
-    )
+    (warning,) = classify("out", "data").warnings
+    assert "1 labeled video" in warning and "all held-out videos of these classes: 'b'" in warning
 
 
 @pytest.mark.parametrize("pattern", ["*/*/", "img_%05d.jpg"])
@@ -200,14 +199,14 @@ def test_copies_share_a_fold_and_failures_with_a_pattern(installed_families):
     shutil.copy("a_1.mp4", "a_1 (copy).mp4")
     Path("c_5.mp4").write_bytes(b"not a video")
     extract_colour(sorted(Path().glob("*.mp4")))
-    missing = "1 labeled video", "no features for 1 video", "embeddings: 'c'"
+    missing = f"1 labeled video, such as {Path('c_5.mp4').resolve()} (colour failed: "
     result = classify("out", path_pattern="{label}_*")
-    assert_warnings(result.warnings, *missing)
+    assert_warnings(result.warnings, missing)
     folds = {Path(path).stem: fold for path, fold in result.folds.items()}
     assert folds["a_1"] == folds["a_1 (copy)"] != folds["a_2"]
-    assert_warnings(classify("out", path_pattern="{label}_{take}[ .]*", group="take").warnings, *missing)
+    assert_warnings(classify("out", path_pattern="{label}_{take}[ .]*", group="take").warnings, missing)
     merged = classify("out", path_pattern="{label}_{take}[ .]*", group="take", folds=4)  # a class has three samples
-    assert_warnings(merged.warnings, *missing, "the 4 groups into")
+    assert_warnings(merged.warnings, missing, "the 4 groups into")
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 """Every command that reads features reports failed videos, and embeddings that are not comparable."""
 
+import re
 from pathlib import Path
 
 import numpy as np
@@ -52,7 +53,7 @@ def test_every_reader_counts_failed_videos_until_they_succeed(installed_families
         for name, read in READERS.items():
             caplog.clear()
             read()
-            if any("3 videos" in warning for warning in get_warnings(caplog)):
+            if any(re.search("3 (labeled )?videos", warning) for warning in get_warnings(caplog)):
                 yield name
 
     damaged = [Path(f"data/b/{number}.mp4") for number in (4, 5, 6)]

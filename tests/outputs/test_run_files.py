@@ -37,7 +37,7 @@ def test_only_new_runs_are_read(out, monkeypatch):
     names, read = [], LocalStorage.read
     monkeypatch.setattr(LocalStorage, "read", lambda self, name, *rest: names.append(name) or read(self, name, *rest))
     assert list_videos(out) == ["ab", "cd", "x"]
-    assert open_index(out).count_unfinished("colour") == 1
+    assert len(open_index(out).find_unfinished("colour")) == 1
     assert sum(name.startswith(RUNS_FOLDER) for name in names) == 1
 
 

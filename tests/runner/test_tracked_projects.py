@@ -482,7 +482,7 @@ def test_status_of_a_copy_ignores_the_inputs_of_the_original(recursive: bool) ->
     extract_colour(recursive=recursive, overwrite=True, prune=True)
     (report,) = status("out")
     assert (report.videos, report.done) == (1, 1)
-    assert open_index("out").count_unfinished("colour") == 0
+    assert open_index("out").find_unfinished("colour") == {}
 
 
 def test_status_keeps_a_failed_namesake_outside_the_project(tmp_path: Path) -> None:

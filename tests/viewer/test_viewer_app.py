@@ -374,7 +374,9 @@ def test_missing_videos_and_empty_folders_are_reported(run: Path, tmp_path: Path
 def test_static_export_suggests_only_videos_that_it_can_write(tmp_path: Path, installed_families: None) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(4))
     list(extract([tmp_path / "0_typo.mp4", video], "colour", output=tmp_path / "out", device="cpu"))
-    with pytest.raises(SettingsError, match=r'no saved features for 0_typo\.mp4; pass video="NAME", such as a\.mp4$'):
+    with pytest.raises(
+        SettingsError, match=r'0_typo\.mp4 \(colour failed: no such file\); pass video="NAME", such as a\.mp4$'
+    ):
         export_viewer(tmp_path / "out", tmp_path / "page", "0_typo.mp4")
     assert export_viewer(tmp_path / "out", tmp_path / "page").exists()
 

@@ -186,6 +186,9 @@ def _find_video(contents: FolderContents, name: str | None) -> VideoItem:
     if matches:
         cause = Message("{output} writes one video")
     else:
-        cause = f"no saved features for {escape_unprintable(str(name))}"
+        reason = contents.index.explain_missing(str(name))
+        cause = (
+            f"{contents.index.name}: {reason}" if reason else f"no saved features for {escape_unprintable(str(name))}"
+        )
     names = ", ".join(escape_unprintable(video.name) for video in (matches or videos)[:5])
     raise SettingsError(cause, hints=[Hint("pass {video}, such as {}", names, video="NAME")])

@@ -132,6 +132,7 @@ class Classification:
     held_out: tuple[str, ...] = ()
     num_missing: int = 0
     _num_sources: int = field(default=0, repr=False)  # of the clips that `cut` has made
+    _knows_all_sources: bool = field(default=False, repr=False)
 
     def __post_init__(self) -> None:
         make_plain(self, "warnings")
@@ -345,10 +346,15 @@ def _iter_protocol(result: Classification) -> Iterator[str]:
     if accuracies and result._num_sources:
         sources = pluralize(result._num_sources, "source video")
         yield f"The clips that `cut` made come from {sources}. No source is in two folds."
-    if result.group is None and accuracies:
-        yield render(Message("No groups: clips of one recording or subject need {group}, or the accuracy is too high."))
-    elif result.group is None:
-        yield render(Message("No groups: in training, {group} checks that no recording or subject is on both sides."))
+    if result.group is None and not result._knows_all_sources:
+        effect = "keeps them in one fold" if accuracies else "checks for that in training"
+        yield render(
+            Message(
+                "If several videos show one recording or subject, the accuracy may be too high. {group} {}, by a "
+                "column of the labels or of {path_pattern}.",
+                effect,
+            )
+        )
     if result.num_missing:
         yield f"Left out: {pluralize(result.num_missing, 'labeled video')} without embeddings."
 

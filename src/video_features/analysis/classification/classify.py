@@ -41,11 +41,12 @@ from .classification import (
 )
 from .classifier import METHODS, Classifier, hash_videos, predict_ranges
 from .copies import join_groups_with_copies
-from .cut_clips import count_sources, find_recordings
+from .cut_clips import count_sources, find_recordings, knows_all_sources
 from .label_set import Labels
 from .labels import LabelSource, list_sources, read_labels
 from .layer_keys import list_layers
 from .linear_probe import LinearProbe
+from .missing_videos import describe_unlabeled_missing, iter_missing_warnings
 from .nearest_neighbors import NearestNeighbors
 from .path_pattern import PathPattern, has_name
 from .samples import Overlap, Per, Samples, collect_samples
@@ -75,6 +76,7 @@ class _EvaluatedClassifier:
     num_missing: int = 0
     warnings: list[str] = field(default_factory=list)
     num_sources: int = 0
+    knows_all_sources: bool = False
 
 
 @names_unsupported_libraries
@@ -208,7 +210,7 @@ def classify(
     else:
         reading = {"video_root": video_root, "precut": precut, "column_map": column_map, "source_fps": source_fps}
         warn_about_unused(Message("without {labels}"), **reading)
-    known_labels.warnings += index.describe_unfinished(feature_sets)
+    known_labels.warnings += describe_unlabeled_missing(known_labels, feature_sets)
 
     if classifier is None:
         chosen = _train(
@@ -242,6 +244,7 @@ def classify(
         held_out=tuple(known_labels.held_out_sources),
         num_missing=chosen.num_missing,
         _num_sources=chosen.num_sources,
+        _knows_all_sources=chosen.knows_all_sources,
     )
     for warning in [*known_labels.warnings, *chosen.warnings]:
         log.warning(to_message(warning).map_text(escape_unprintable))
@@ -360,7 +363,8 @@ def _train(
     for feature_set in feature_sets.values():
         feature_set.check_one_kind()
     all_samples = [collect(*array, training) for array in _iter_arrays(feature_sets, key)]
-    usable = _select_usable(all_samples, labels.warnings)
+    usable = _select_usable(all_samples, training)
+    warnings += iter_missing_warnings(all_samples, training, ranked=usable.values())
     warnings += _iter_sample_caveats(all_samples, usable)
 
     test_samples: dict[str, Samples] = {}
@@ -416,14 +420,12 @@ def _train(
         warnings += _iter_shared_group_caveats(group, best, test_samples[best.name])
         warnings += _iter_shared_source_caveats(best, test_samples[best.name])
         num_held_out = len(test_samples[best.name].videos)
+        tested = [test_samples[result.feature] for result in evaluations]
+        warnings += iter_missing_warnings(tested, held_out, ranked=tested)
         warnings += _iter_held_out_caveats(classifier, test_samples[best.name])
-        warnings += _iter_coverage_caveats(
-            test_samples[best.name], [test_samples[result.feature] for result in evaluations]
-        )
     else:
         warnings += _iter_cross_validation_caveats(best, joined_groups, is_evaluated=bool(evaluations))
     warnings += _iter_spelling_caveats(classifier.classes)
-    warnings += _iter_coverage_caveats(best, usable.values())
     warnings += method.get_warnings(len(best.labels))
     evaluated = next((result for result in results if result.samples.name == best.name), None)
     return _EvaluatedClassifier(
@@ -437,6 +439,7 @@ def _train(
         len(missing),
         warnings,
         count_sources(best),
+        knows_all_sources([best, test_samples[best.name]] if test_samples else [best]),
     )
 
 
@@ -489,8 +492,11 @@ def _evaluate_saved(
         overlap=overlap,
         progress=progress,
     )
+    missing_warnings = list(iter_missing_warnings([samples], labels))
     if len(samples.labels) == 0:
-        hints = samples.warnings or ["extract the labeled videos with the same command as the training videos"]
+        hints = [*samples.warnings, *missing_warnings] or [
+            "extract the labeled videos with the same command as the training videos"
+        ]
         raise SettingsError(f"no time step of {name_model(name)} has a label", hints=hints)
     evaluated = evaluate_held_out(samples, classifier.method, classifier.parameters, classifier.classes)
     return _EvaluatedClassifier(
@@ -501,7 +507,7 @@ def _evaluate_saved(
         evaluated,
         num_held_out=len(samples.videos),
         num_missing=len(samples.missing),
-        warnings=list(_iter_held_out_caveats(classifier, samples)),
+        warnings=[*missing_warnings, *_iter_held_out_caveats(classifier, samples)],
     )
 
 
@@ -546,13 +552,14 @@ def _resolve_per(per: Per | None, labels: Labels) -> Per:
     return "step" if has_times else "video"
 
 
-def _select_usable(all_samples: Sequence[Samples], label_warnings: Sequence[str]) -> dict[str, Samples]:
+def _select_usable(all_samples: Sequence[Samples], labels: Labels) -> dict[str, Samples]:
     """Return, by name, the features whose samples cover at least two classes. Raises SettingsError if none does."""
     usable = {samples.name: samples for samples in all_samples if len(np.unique(samples.labels)) > 1}
     if not usable:
         classes = [str(samples.labels[0]) for samples in all_samples if len(samples.labels)]
         cause = f"all labeled time steps have the class {classes[0]!r}" if classes else "no time step has a label"
-        warnings = [*label_warnings, *(text for samples in all_samples for text in samples.warnings)]
+        warnings = [*labels.warnings, *(text for samples in all_samples for text in samples.warnings)]
+        warnings += iter_missing_warnings(all_samples, labels)
         hint = either(
             "label a second class", Hint("make the unlabeled time a class with {background}", background="NAME")
         )
@@ -653,14 +660,6 @@ def _iter_spelling_caveats(classes: Sequence[str]) -> Iterator[str]:
     for first, second in pairwise(sorted(classes, key=lambda label: (label.casefold(), label))):
         if first.casefold() == second.casefold():
             yield f"{first!r} and {second!r} are two classes; if they mean the same, spell them alike"
-
-
-def _iter_coverage_caveats(best: Samples, ranked: Collection[Samples]) -> Iterator[str]:
-    for samples in ranked:
-        if samples.videos != best.videos:
-            counts = f"{len(samples.videos)} and {len(best.videos)}"
-            names = " and ".join(name_models([samples.name, best.name]))
-            yield f"{names} cover different labeled videos ({counts}), so the ranking is unfair"
 
 
 def _choose_smoothing(labels: Labels) -> float:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -70,6 +70,12 @@ def find_recordings(all_samples: Iterable[Samples]) -> dict[str, str]:
 
 def count_sources(samples: Samples) -> int:
     return len(set(find_recordings([samples]).values()))
+
+
+def knows_all_sources(all_samples: Sequence[Samples]) -> bool:
+    """Return whether each labeled video is a clip of `cut`, or the source of such a clip."""
+    recordings = find_recordings(all_samples)
+    return all(samples.videos <= recordings.keys() for samples in all_samples)
 
 
 def _read_source_ids(folder: Path) -> dict[str, str]:

@@ -37,6 +37,7 @@ from .label_set import (
     choose_held_out_split,
     select_splits,
 )
+from .missing_videos import describe_unmatched
 from .path_pattern import PathPattern, has_name
 
 LabelSource = TableSource | SegmentTable
@@ -288,8 +289,7 @@ def _iter_pooled_source_warnings(sources: Sequence[LabelSource]) -> Iterator[str
 def _check_labels(labels: Labels, label_column: str) -> None:
     """Raise SettingsError if no video got a label. Add warnings about unmatched videos and labels without an end."""
     if labels.unmatched:
-        paths = {path for path, _ in labels.unmatched}
-        missing = f"no saved features for {pluralize(len(paths), 'labeled video')}, such as {min(paths)}"
+        missing = describe_unmatched(labels)
         if not labels.ranges:
             raise SettingsError(
                 f"{missing}; name the videos that were extracted, such as {labels.index.videos[0].path}"

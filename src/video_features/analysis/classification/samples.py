@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -18,7 +18,6 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import SettingsError, pluralize
-from ...inputs.tables.column_mapping import format_columns
 from ...messages import Hint, either
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.feature_set import FeatureSet
@@ -136,7 +135,6 @@ def collect_samples(
     warnings += feature_set.describe_unmeasured(key)
     videos = frozenset(output.source for output in outputs)
     missing = {video.path for video in labels.ranges} - videos
-    warnings += _iter_missing_video_warnings(name, labels, missing)
     return Samples(
         name=name,
         feature_set=feature_set,
@@ -151,19 +149,6 @@ def collect_samples(
         warnings=warnings,
         clip_folders=labels.clip_folders,
     )
-
-
-def _iter_missing_video_warnings(name: str, labels: Labels, missing: Collection[str]) -> Iterator[str]:
-    """Count the `missing` videos, which only have other outputs, and name the classes that have no video left."""
-    if missing:
-        yield f"{name}: no embeddings for {pluralize(len(missing), 'labeled video')}, such as {min(missing)}"
-    classes = {labeled.label for labeled in labels} | {labeled.label for _, labeled in labels.unmatched}
-    kept = {labeled.label for video, ranges in labels.ranges.items() if video.path not in missing for labeled in ranges}
-    if kept and classes != kept:
-        side = "training" if labels.held_out_sources else "labeled"
-        if any(labeled.is_held_out for labeled in labels):
-            side = "held-out"
-        yield f"{name}: all {side} videos of these classes lack embeddings: {format_columns(sorted(classes - kept))}"
 
 
 def _iter_unused_range_warnings(

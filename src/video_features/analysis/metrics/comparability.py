@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from itertools import combinations
 from statistics import median
 
-from ...errors import SettingsError, pluralize
+from ...errors import SettingsError
 from ...messages import Hint, either
 from ...outputs.comparison.comparer import find_conflicts
 from ...outputs.comparison.differences import Difference, diff, get_kind
@@ -113,8 +113,8 @@ def _iter_remarks(feature_set: FeatureSet, key: str, *, is_default_key: bool, ha
     """
     location = display_location(feature_set.root)
     shapes = feature_set.videos[0].metadata.shapes
-    if missing := feature_set.count_missing():
-        yield f"no features for {pluralize(missing, 'video')}; see `video-features status {location}`"
+    if missing := feature_set.describe_missing():
+        yield f"no features for {missing}; see `video-features status {location}`"
     if not has_metadata and feature_set.videos[0].metadata.is_from_own_model:
         yield "the model declares no weights, so its code and settings were not compared between the sets"
     elif not has_metadata:

@@ -17,6 +17,7 @@ from ...storage.paths.locations import Location, display_location
 from ..comparison.one_kind import check_one_kind
 from ..provenance import Provenance
 from .base import SavedOutput
+from .unfinished_videos import UnfinishedVideo, describe_count
 
 log = logging.getLogger(__name__)
 
@@ -29,7 +30,9 @@ class FeatureSet:
 
     root: Location
     videos: Sequence[SavedOutput]
-    count_unfinished: Callable[[str], int] | None = field(default=None, repr=False, compare=False)
+    list_unfinished: Callable[[Collection[str]], list[UnfinishedVideo]] | None = field(
+        default=None, repr=False, compare=False
+    )
     check_no_choice: Callable[[str], None] | None = field(default=None, repr=False, compare=False)
 
     @property
@@ -88,7 +91,15 @@ class FeatureSet:
 
     def count_missing(self) -> int:
         """Return how many videos of the logged runs have no output, because they failed or are still pending."""
-        return 0 if self.count_unfinished is None else self.count_unfinished(self.provenance.model_label)
+        return len({one.video.key() for one in self._list_missing()})
+
+    def describe_missing(self) -> str | None:
+        """Return the count of `count_missing` with examples and their causes, or None if it is 0."""
+        missing = self._list_missing()
+        return describe_count(missing) if missing else None
+
+    def _list_missing(self) -> list[UnfinishedVideo]:
+        return [] if self.list_unfinished is None else self.list_unfinished([self.provenance.model_label])
 
 
 def report_averaged_layers(output: SavedOutput) -> None:

@@ -6,7 +6,7 @@ import logging
 import math
 import os
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, lru_cache
@@ -18,9 +18,8 @@ from ..._utils.data_frames import COLUMN_HINT, reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
 from ...errors import OutputError, SettingsError, escape_unprintable, pluralize, short_repr
 from ...media.timeline.segments import Segment
-from ...media.video_spec import Video
 from ...messages import Setting, shell_quote, to_message
-from ...results import NOT_APPLICABLE, Features
+from ...results import Features
 from ...results.selectors import name_models, suggest_selector
 from ...settings.parsing import check_not_empty
 from ...storage.paths.locations import Location, display_location, parse_location
@@ -29,12 +28,11 @@ from ..comparison.explain import name_variants
 from ..comparison.one_kind import check_one_kind, group_by_kind
 from ..comparison.policies import INTERCHANGE
 from ..provenance import segment_as_json
-from ..run_log import RunLog
 from .base import SavedOutput
 from .feature_set import FeatureSet
 from .layouts.discovery import list_outputs
 from .omissions import Omissions
-from .videos.expected_videos import RunGroup, list_run_groups
+from .unfinished_videos import UnfinishedVideo, UnfinishedVideos, describe_count, iter_unfinished_videos
 from .videos.name_origins import find_output_root
 from .videos.output_listing import OutputListing
 from .videos.project_copies import find_deleted_from_copy
@@ -106,7 +104,8 @@ def _list_folder(folder: str | PathLike[str], omissions: Omissions) -> OutputInd
 class OutputIndex:
     """The videos and features that an output folder held when `open_index` was called.
 
-    The video files are looked up on disk only when they are needed.
+    `"a.mp4" in index` is True if a video has any saved features. It accepts the names that `find` accepts. The video
+    files are looked up on disk only when they are needed.
 
     Attributes:
         root: The folder or URL.
@@ -139,6 +138,11 @@ class OutputIndex:
     def __repr__(self) -> str:
         videos = pluralize(len(self.listing.group_all()), "video")
         return f"OutputIndex({self.name!r}, {videos}, features={self.features})"
+
+    def __contains__(self, video: object) -> bool:
+        if isinstance(video, SavedVideo):
+            video = video.path
+        return isinstance(video, str | PathLike) and bool(self._match(fspath(video)).videos)
 
     @property
     def name(self) -> str:
@@ -183,11 +187,17 @@ class OutputIndex:
 
         Raises:
             SettingsError: Several videos match.
-            OutputError: No video matches.
+            OutputError: No video matches. If the video has failed or is pending, the message gives the reason.
         """
-        name = fspath(video)
+        return self._find(fspath(video))
+
+    def _find(self, name: str, feature: str | None = None) -> SavedVideo:
+        """Like `find`. `feature` only chooses the reason for the error."""
         videos = self.match_paths([name])[name]
         if not videos:
+            reason = self.explain_missing(name, feature) or self.explain_missing(name)
+            if reason is not None:
+                raise OutputError(f"{self.name}: {reason}")
             examples = self.listing.list_videos([0] if self.listing.outputs else [])
             example = f", only of other videos, such as {examples[0].path}" if examples else ""
             raise OutputError(f"{self.name}: has no features of {display_location(name)}{example}")
@@ -278,11 +288,14 @@ class OutputIndex:
             OutputError: There is no such output, it is damaged, or the model's outputs have different settings.
         """
         if not isinstance(video, SavedVideo):
-            video = self.find(video)
+            video = self._find(fspath(video), feature)
         outputs = [output for output in video.outputs.values() if output.matches(feature)]
         if not outputs:
             selectors = (suggest_selector(output.feature, output.model_name) for output in video.outputs.values())
             available = ", ".join(selectors)
+            reason = self.explain_missing(video.path, feature)
+            if reason is not None:
+                raise OutputError(f"{self.name}: {reason}", hints=[f"it has features of {available}"])
             raise OutputError(f"{self.name}: no outputs of {short_repr(feature)} for {video.name}, only of {available}")
         if len(outputs) > 1:
             choices = " or ".join(f"feature={name!r}" for name in name_models(one.model_label for one in outputs))
@@ -348,36 +361,43 @@ class OutputIndex:
         parents = {os.path.dirname(video.path) for video in self.listing.group_all()}  # noqa: PTH120  # a Path is slower
         return {str(folder) for parent in parents for folder in (Path(parent), *Path(parent).parents)}
 
-    def count_unfinished(self, label: str) -> int:
-        """Return how many videos of the logged runs have no output of a model, because they failed or are pending."""
-        return len({video.key() for video, _ in self._iter_unfinished([label])})
+    def list_unfinished(self, labels: Collection[str]) -> list[UnfinishedVideo]:
+        """Return the videos of the logged runs that lack a model's output: failed, not applicable or pending."""
+        return list(iter_unfinished_videos(self.root, self, labels.__contains__))
+
+    @cached_property
+    def unfinished(self) -> UnfinishedVideos:
+        """The unfinished videos of all models, including models without any output. The run log is read once."""
+        return UnfinishedVideos(iter_unfinished_videos(self.root, self, lambda label: True))
+
+    def explain_missing(self, name: str, feature: str | None = None) -> str | None:
+        """Return why a video has no output of `feature`, or None if no logged run was given that video."""
+        unfinished = [one for one in self.unfinished.find(name) if one.matches(feature)]
+        if not unfinished:
+            return None
+        if len({one.video.location for one in unfinished}) > 1:
+            return f"no features for {describe_count(unfinished)}"
+        causes = "; ".join(dict.fromkeys(one.describe_cause() for one in unfinished))
+        return escape_unprintable(f"has no features of {unfinished[0].video.location} ({causes})")
 
     def find_unfinished(self, label: str) -> dict[str, str]:
-        """Return the videos that `count_unfinished` counts, as `{location: why it has no output}`."""
+        """Return the unfinished videos of a model, as `{location: why it has no output}`."""
         reasons: dict[str, str] = {}
-        for video, group in self._iter_unfinished([label]):
-            outcome = group.get_latest_outcome(video)
-            if outcome is not None and outcome.status in ("failed", NOT_APPLICABLE):
-                reasons.setdefault(video.location, str(outcome.reason))
-            else:
-                reasons.setdefault(video.location, "not extracted yet, or its output was removed")
+        for one in self.list_unfinished([label]):
+            reasons.setdefault(one.video.location, one.reason)
         return reasons
 
     def list_unfinished_paths(self) -> list[str]:
-        """Return the paths of the videos that `count_unfinished` counts for any model."""
-        return sorted({display_location(video.path) for video, _ in self._iter_unfinished(self.features)})
+        """Return the paths of the unfinished videos of all models that have outputs."""
+        return sorted({display_location(one.video.path) for one in self.list_unfinished(self.features)})
 
-    def describe_unfinished(self, labels: Collection[str]) -> list[str]:
-        """Return one warning if a result lacks videos of the logged runs, because they have no output of a model."""
-        unfinished = list(self._iter_unfinished(labels))
+    def describe_unfinished(self, labels: Collection[str], omit: Container[UnfinishedVideo] = ()) -> list[str]:
+        """Return one warning if a result lacks videos of the logged runs, except those that the caller reports."""
+        unfinished = [one for one in self.list_unfinished(labels) if one not in omit]
         if not unfinished:
             return []
-        count = pluralize(len({video.key() for video, _ in unfinished}), "video")
-        models = " or ".join(name_models(sorted({group.provenance.model_label for _, group in unfinished})))
-        example = min(video.location for video, _ in unfinished)
-        cause = f"no features for {count} whose extraction with {models} failed, does not apply or is pending"
-        status = f"`video-features status {shell_quote(self.name)}`"
-        return [escape_unprintable(f"{cause}, such as {example}; see {status}")]
+        status = escape_unprintable(f"`video-features status {shell_quote(self.name)}`")
+        return [f"no features for {describe_count(unfinished)}; see {status}"]
 
     def warn_about_unfinished(self, labels: Collection[str] | None = None) -> None:
         """Log the warning of `describe_unfinished`. By default, it covers all models that have outputs."""
@@ -385,12 +405,6 @@ class OutputIndex:
             labels = {output.model_label for output in self.listing.outputs}
         for warning in self.describe_unfinished(labels):
             log.warning("%s", warning)
-
-    def _iter_unfinished(self, labels: Collection[str]) -> Iterator[tuple[Video, RunGroup]]:
-        with suppress(OutputError):  # no run is logged
-            for group in list_run_groups(RunLog(self.root)):
-                if group.provenance.model_label in labels:
-                    yield from ((video, group) for video in group.iter_unfinished(self))
 
     def get_video(self, output: SavedOutput) -> SavedVideo:
         """Return the video that an output of this index belongs to."""
@@ -516,7 +530,7 @@ class OutputIndex:
         ):
             by_label.setdefault(output.model_label, []).append(output)
         return {
-            label: FeatureSet(self.root, outputs, self.count_unfinished, self.check_no_choice)
+            label: FeatureSet(self.root, outputs, self.list_unfinished, self.check_no_choice)
             for label, outputs in by_label.items()
         }
 

@@ -111,6 +111,9 @@ def load_features(
     if len(outputs) > 1:
         raise OutputError(f"{path_text}: {_describe_ambiguity(*outputs[:2])}, or load all of them with iter_features")
     if not outputs:
+        reason = None if video is None else _explain_missing(location, video, feature)
+        if reason is not None:
+            raise OutputError(f"{path_text}: {reason}")
         filters = "".join(f" of {display_location(name)!r}" for name in (feature, video) if name is not None)
         hint = _suggest_arguments(location, video, feature, omissions)
         raise OutputError(f"{path_text}: no finished outputs{filters} were found in this folder or below it{hint}")
@@ -200,6 +203,15 @@ def _parse_video(video: object) -> str:
     if not isinstance(video, (str, PathLike)) or not fspath(video) or "\0" in fspath(video):
         raise SettingsError(f"video must be a path or an output name, got {short_repr(video)}")
     return fspath(video)
+
+
+def _explain_missing(location: Location, video: str, feature: str | None) -> str | None:
+    """Return the logged reason why a video has no output, if there is one."""
+    if not is_folder(location):
+        return None
+    with use_recent_index(location) as recent:
+        index = recent or OutputIndex(location, list_outputs(location, omissions=Omissions()))
+        return index.explain_missing(video, feature)
 
 
 def _suggest_arguments(location: Location, video: str | None, feature: str | None, omissions: Omissions) -> str:
