@@ -15,7 +15,7 @@ from typing import Any, Literal
 from av.error import FFmpegError
 
 from .._utils.hints import names_unsupported_libraries
-from .._utils.logs import log_traceback
+from .._utils.logs import log_and_ignore, log_traceback
 from .._utils.printable import PrintableList
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
@@ -211,6 +211,7 @@ class CutJob:
         self._marks: dict[str, Any] = REVISION | ({TRAINING_KEY: True} if self._settings.is_for_training else {})
         self._uses_source_fps: dict[str, bool] = {}  # by the source's path
         self._overwrite, self._prune = overwrite, prune
+        self._opened_folder: ClipFolder | None = None
         self.removed: list[Path] = []
         self.num_unlisted = 0  # clips in the folder that the table no longer has
         if prune and not self.rows:
@@ -235,6 +236,7 @@ class CutJob:
         raise_on_interrupt()  # from here on, Ctrl-C must run the cleanup instead of exiting at once
         with closing(observer), self._open_folder() as folder:
             assign_names(self._tasks, folder)
+            self._opened_folder = folder
             observer.ready(WORKER, "Cutting")
             try:
                 yield from self._unreadable.items()  # rows that have already failed: invalid times or no source
@@ -247,6 +249,17 @@ class CutJob:
                 for task in self._tasks:
                     folder.move_to_end(task.name)
                 folder.save()
+
+    def list_finished_rows(self) -> set[int]:
+        """After an interrupted `run`, return the indices of the rows whose clips are up to date, reached or not."""
+        folder = self._opened_folder
+        rows = set[int]()
+        for task in self._tasks:
+            if folder is not None and fold_name(task.name) in folder.clips:
+                with log_and_ignore(OutputError, log, "The clip %s is not up to date", task.name):
+                    if self._find_finished(task, folder) is not None:
+                        rows.update(task.rows)
+        return rows
 
     def _open_folder(self) -> AbstractContextManager[ClipFolder]:
         return open_clip_folder(

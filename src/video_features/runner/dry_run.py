@@ -47,6 +47,7 @@ from .preparing.run_videos import collect_request_videos, create_run_inputs, ite
 from .request import Request
 from .resume.folder_guard import FolderGuard
 from .resume.known_videos import count_missing
+from .resume.other_formats import OtherFormatNotice
 from .resume.predicted_folder import PredictedFolder
 from .resume.prune_scope import PruneScope
 from .resume.removals import Removal, count_removed_videos, decide_duplicate_removals, decide_removals
@@ -244,6 +245,7 @@ class DryRun:
             guard.check()
             self._set_aside = guard.list_pending()
         self._unverified = UnverifiedOutputsNotice(self._folder.context, request.recipe)
+        self._other_format = OtherFormatNotice(self._folder.context)
 
     @property
     def has_outputs(self) -> bool:
@@ -279,6 +281,7 @@ class DryRun:
         """Plan one video: decide what a run would do about each output, and predict the shapes from the header."""
         decision = self._folder.decider.decide(task)
         self._unverified.add(decision)
+        self._other_format.add(decision)
         lacks_metadata = any(action.lacks_metadata for action in decision.actions.values())
         recipe = None if lacks_metadata else self._recipe  # its files leave out such outputs
         plan = _plan_video(decision.task, sources, self._extractors, self._run, recipe)

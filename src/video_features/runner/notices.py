@@ -26,6 +26,7 @@ from ..settings.sampling_choices import list_unused_settings
 from ..storage.paths.locations import display_location, join_location
 from .request import Request
 from .resume.conflicts import NameClash
+from .resume.other_formats import OtherFormatNotice
 from .resume.reencoded_outputs import ReencodedOutputsNotice
 from .resume.short_windows import ShortWindowsNotice
 from .resume.unverified_outputs import UnverifiedOutputsNotice
@@ -46,6 +47,7 @@ class RunNotices:
         self._uncorrected = UncorrectedInputs()
         self._reencoded = ReencodedOutputsNotice(context)
         self._unverified = UnverifiedOutputsNotice(context, request.recipe)
+        self._other_format = OtherFormatNotice(context)
         self._short_windows = ShortWindowsNotice(context)
         self._without_checkpoint = {
             name
@@ -65,6 +67,7 @@ class RunNotices:
     def add_decision(self, decision: Decision) -> None:
         self._reencoded.add(decision)
         self._unverified.add(decision)
+        self._other_format.add(decision)
         if decision.origin is not None and any(action.verb is Verb.COPY for action in decision.actions.values()):
             self._num_renamed += 1
         for name, action in decision.actions.items():

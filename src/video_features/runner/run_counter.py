@@ -129,11 +129,6 @@ class RunCounter:
         statuses = (*STATUSES, NOT_APPLICABLE) if self.statuses[NOT_APPLICABLE] else STATUSES
         return ", ".join(f"{self.statuses[status]} {status}" for status in statuses)
 
-    def left(self) -> str:
-        if self._total is None:
-            return "an unknown number left"
-        return f"{self.as_json()['left']} of {self._total} left"
-
     def lines(self, *, with_hints: bool = False) -> Iterator[str]:
         """Yield the final summary: a line with the counts, speed and output folder, then the `details`."""
         counts = self.describe_counts()

@@ -19,6 +19,7 @@ from .. import completion
 from ..error_handling import EXIT_FAILED, EXIT_OK, handle_errors
 from ..repeated_failures import RepeatedFailures
 from ..runs.option_groups import PRECUT_HELP, column_map_option
+from ..runs.remaining_work import Remainder
 from ..runs.terminal_display import is_brief
 
 if TYPE_CHECKING:
@@ -183,20 +184,24 @@ def _cut_and_report(job: CutJob, *, as_json: bool, quiet: bool) -> int:
     began = time.monotonic()
     observer = Observer() if as_json or quiet else ProgressObserver(job.num_sources, began)
     clips: list[Clip] = []
+    reported_rows = set[int]()
     repeats = RepeatedFailures(is_limited=not as_json and (quiet or is_brief()))
     try:
         with logging_redirect_tqdm(), closing(job.run(observer)) as outcomes:
-            for _, clip in outcomes:
+            for row_index, clip in outcomes:
                 clips.append(clip)
+                reported_rows.add(row_index)
                 if clip.status == "failed" and not repeats.add(clip.reason, display_location(str(clip.row.path))):
                     continue
                 with progress_bar_hidden():
                     _print_clip(clip, as_json=as_json, quiet=quiet or (is_brief() and clip.file is not None))
     except KeyboardInterrupt:
         repeats.print_counts()
-        left = f"{len(job.rows) - len(clips)} of {len(job.rows)} left"
+        finished_before = len(job.list_finished_rows() - reported_rows)
+        num_left = len(job.rows) - len(clips) - finished_before
+        left = Remainder(len(job.rows), num_left, finished_before).describe()
         text = f"interrupted: {format_counts(clips)}, {left}; no file is half-written. Rerun the command to continue"
-        click.echo(_to_json("interrupted", job, clips) if as_json else text, err=True)
+        click.echo(_to_json("interrupted", job, clips, num_left) if as_json else text, err=True)
         return EXIT_INTERRUPTED
     repeats.print_counts()
     if as_json:
@@ -254,10 +259,10 @@ def _summarize(job: CutJob, clips: Sequence[Clip], elapsed: float) -> str:
     return text
 
 
-def _to_json(event: str, job: CutJob, clips: Sequence[Clip]) -> str:
+def _to_json(event: str, job: CutJob, clips: Sequence[Clip], num_left: int = 0) -> str:
     from ...cutting.report import count_statuses
 
     counts = {status.replace(" ", "_"): count for status, count in count_statuses(clips).items()}
     extra = {"removed": len(job.removed), "unlisted": job.num_unlisted}
     counts |= {name: count for name, count in extra.items() if count}
-    return dump_json({"event": event, "too_short": 0, **counts, "left": len(job.rows) - len(clips)})
+    return dump_json({"event": event, "too_short": 0, **counts, "left": num_left})

@@ -27,6 +27,7 @@ from ..error_handling import EXIT_FAILED, EXIT_OK, TRACEBACK_HINT
 from ..repeated_failures import RepeatedFailures
 from .caption_sample import CaptionSample
 from .next_commands import showing_next_commands
+from .remaining_work import Remainder, RemainingWork
 from .setting_advice import SettingAdvice
 from .terminal_display import is_brief, showing_steps
 
@@ -95,6 +96,7 @@ def _run_job(
     from ...runner.progress import ProgressObserver
 
     summary = RunCounter(job.total, len(job.names), began, job.root)
+    remaining = RemainingWork(job)
     examples = OutcomeExamples()
     caption_sample = CaptionSample()
     if progress is not None:
@@ -110,6 +112,7 @@ def _run_job(
             pending: list[Outcome] = []  # a video's outcomes arrive consecutively, one per extractor
             for outcome in job.outcomes(observer):
                 summary.add(outcome)
+                remaining.add(outcome)
                 if note and outcome.status == "done":
                     with observer.hidden():
                         click.echo(note, err=True)
@@ -125,13 +128,12 @@ def _run_job(
         printer.flush()
         repeats.print_counts()
         how_to_continue = "no file is half-written. Rerun the same command to continue; unfinished videos start over"
-        text = f"interrupted: {summary.counts()}, {summary.left()}; {how_to_continue}"
-        _print_summary(text, summary, as_json, "interrupted")
+        _print_early_end("interrupted", summary, remaining.count(), as_json=as_json, advice=how_to_continue)
         return EXIT_INTERRUPTED
     except VideoFeaturesError:
         repeats.print_counts()
         if as_json or summary.has_outcomes:
-            _print_summary(f"stopped: {summary.counts()}, {summary.left()}", summary, as_json, "stopped")
+            _print_early_end("stopped", summary, remaining.count(), as_json=as_json)
         raise
     printer.flush()
     if quiet:  # otherwise the summary has the counts
@@ -140,7 +142,7 @@ def _run_job(
     if progress is not None and (summary.has_news or not summary.has_failures):
         click.echo("\n".join(_iter_brief_summary(job, summary, examples)), err=True)
     elif as_json or (summary.has_news and not quiet):
-        _print_summary("\n".join(summary.lines()), summary, as_json, "summary")
+        _print_summary(summary, as_json=as_json)
     if not as_json and not quiet:
         for line in caption_sample.describe(job.root, job.prepared.context.provenance):
             click.echo(line, err=True)
@@ -323,8 +325,17 @@ def _merge_failures(outcomes: Iterable[Outcome]) -> list[Outcome]:
     return list(merged.values())
 
 
-def _print_summary(text: str, summary: RunCounter, as_json: bool, event: str) -> None:
-    click.echo(dump_json({"event": event, **summary.as_json()}) if as_json else text, err=True)
+def _print_summary(summary: RunCounter, *, as_json: bool) -> None:
+    text = dump_json({"event": "summary", **summary.as_json()}) if as_json else "\n".join(summary.lines())
+    click.echo(text, err=True)
+
+
+def _print_early_end(event: str, summary: RunCounter, remainder: Remainder, *, as_json: bool, advice: str = "") -> None:
+    if as_json:
+        click.echo(dump_json({"event": event, **summary.as_json(), "left": remainder.left}), err=True)
+        return
+    text = f"{event}: {summary.counts()}, {remainder.describe()}"
+    click.echo(f"{text}; {advice}" if advice else text, err=True)
 
 
 def _print_profile(seconds: Mapping[str, float], as_json: bool) -> None:
