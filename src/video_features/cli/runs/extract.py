@@ -7,11 +7,10 @@ The settings are declared in `settings/`. `_utils/option_names.py` gives some of
 from __future__ import annotations
 
 import dataclasses
-import logging
 import os
 import sys
 from collections.abc import Container, Iterable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -22,13 +21,11 @@ from ..._utils.hints import EXTRACT, ConfigKeys, render
 from ..._utils.option_names import ALL_ALIASES, find_spellings, preferred_option, to_option
 from ...errors import SettingsError
 from ...messages import ALIASES, to_message
+from ...model_info.model_catalog import WELL_KNOWN
 from ...models import lookup, registry
 from ...models.custom.arguments import open_features
 from ...models.custom.base import FeatureRef
 from ...outputs.formats import describe_formats
-from ...runner.request import Request
-from ...runtimes.devices import Device, assign_gpu_processes, available_devices, choose_device
-from ...runtimes.gpu_lock import try_locking_gpu
 from ...settings import RunSettings
 from ...settings.feature_settings import DEFAULT_METAVAR
 from ...settings.model_kwargs import ModelKwargs
@@ -41,16 +38,12 @@ from ...settings.parsing import (
 )
 from ...settings.shared import is_shared
 from ...settings.validation import get_type_hints, is_switch, list_choices, union_members
-from ...settings.vision_language_settings import count_requests, needs_whole_gpu
-from ...settings.visual_settings import has_enlarged_input
-from ...storage.paths.member_paths import is_archive
 from .. import completion
 from ..error_handling import add_verbose_option, check_not_a_path, handle_errors
 from .config import CLI_DEFAULTS, CONFIG_OPTION, VIDEO_LIST_KEY, ParsedConfig, load_config_file, prepend_features
+from .gpu_placement import placed_on_gpus
 from .option_groups import PRECUT_HELP, GroupedCommand, KeyValueOption, NamedPartsOption
 from .run_job import report_dry_run, run_and_report
-
-log = logging.getLogger(__name__)
 
 # Options can also be spelled like the settings: --batch_size as well as --batch-size.
 CONTEXT_SETTINGS = {
@@ -80,11 +73,6 @@ class FeatureGroup(click.Group):
         own = filter(None, (option.get_help_record(ctx) for option in self.get_params(ctx)))
         with formatter.section("Common options"):
             formatter.write_dl([*USUAL_OPTIONS.items(), *own])
-        self.format_commands(ctx, formatter)
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Features"):
-            formatter.write_dl([(name, registry.summary(name)) for name in registry.names()])
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return registry.names()
@@ -132,8 +120,11 @@ def extract() -> None:
       video-features extract clip,resnet *.mp4 --clip.model RN50
       video-features extract --recipe thumos14-i3d *.mp4
 
-    FEATURE is one of the features below, or a model: a name from `video-features models`, a timm model, a Hugging
-    Face repository, a checkpoint folder, or a Python file with your own model (my_model.py or my_model.py:Name).
+    FEATURE is a name such as siglip, dinov2, xclip or whisper. It can also be a timm model, a Hugging Face repository,
+    a checkpoint folder, or a Python file with your own model (my_model.py or my_model.py:Name). To list the names:
+
+    \b
+      video-features models
 
     PATH is a video or audio file in any format that FFmpeg reads, a folder of videos or images, or a URL. With
     several comma-separated features, one decoding pass usually serves all; --FEATURE.SETTING applies a setting to one
@@ -162,7 +153,7 @@ def _extract_command(selections: dict[str, lookup.Selection]) -> click.Command:
         callback=run,
         params=[
             click.Argument(["paths"], nargs=-1, metavar="PATH…", shell_complete=completion.complete_file),
-            *_feature_options(features),
+            *_feature_options(selections),
             _make_option(
                 "file_with_video_paths",
                 _option_names("file_with_video_paths", taken),
@@ -211,12 +202,14 @@ def _reporting_flags() -> list[click.Option]:
     return [click.Option(names, is_flag=True, help=help) for names, help in flags.items()]
 
 
-def _feature_options(features: dict[str, FeatureRef]) -> Iterator[click.Option]:
+def _feature_options(selections: dict[str, lookup.Selection]) -> Iterator[click.Option]:
     """Yield `--SETTING` and `--NAME.SETTING` for every setting.
 
     The help lists `--SETTING` if all extractors share the setting, and `--NAME.SETTING` otherwise.
-    `--FEATURE.SETTING` is accepted too. `features` maps each extractor's name to its feature.
+    `--FEATURE.SETTING` is accepted too.
     """
+    features = {name: selection.feature for name, selection in selections.items()}
+    selected_models = {name: selection.model for name, selection in selections.items() if selection.model}
     taken = _setting_names(features.values())
     classes = {str(feature): registry.family(feature).Settings for feature in features.values()}
     fields = {feature: {field.name: field for field in get_ordered_fields(cls)} for feature, cls in classes.items()}
@@ -228,17 +221,34 @@ def _feature_options(features: dict[str, FeatureRef]) -> Iterator[click.Option]:
     for setting, owners in owners_by_setting.items():
         owner = min(owners, key=lambda owner: _rank_declaration(classes[owner], fields[owner][setting]))
         field = fields[owner][setting]
-        if all(own_fields.get(setting) is field for own_fields in fields.values()):
+        # With several extractors, a plain `--model` does not replace a model that a name has selected.
+        needs_prefix = is_model_field(field) and bool(selected_models) and len(selections) > 1
+        if not needs_prefix and all(own_fields.get(setting) is field for own_fields in fields.values()):
             common_to_all.add(setting)
-        yield from _setting_options(classes[owner], field, owners, taken, hidden=setting not in common_to_all)
+        for option in _setting_options(classes[owner], field, owners, taken, hidden=setting not in common_to_all):
+            if is_model_field(field) and len(selections) == 1 and selected_models:
+                ((name, selection),) = selections.items()
+                _describe_model_option(option, name, selection)
+            yield option
     feature_by_prefix = {name: str(feature) for name, feature in features.items()}
     feature_by_prefix |= {feature: feature for feature in classes}
     for name, feature in feature_by_prefix.items():
         for field in fields[feature].values():
             hidden = field.name in common_to_all or name not in features
-            yield from _setting_options(
+            for option in _setting_options(
                 classes[feature], field, [feature], fields[feature], prefix=f"{name}.", hidden=hidden
-            )
+            ):
+                if is_model_field(field) and name in selected_models:
+                    _describe_model_option(option, name, selections[name])
+                yield option
+
+
+def _describe_model_option(option: click.Option, name: str, selection: lookup.Selection) -> None:
+    """Adapt the help of `--model` to a name that has already selected a model. Only a short name allows another."""
+    if name.casefold() in WELL_KNOWN:
+        option.help = f"Another checkpoint, on the Hugging Face Hub or in a folder.  [default: {selection.model}]"
+    else:
+        option.hidden = True
 
 
 def _rank_declaration(cls: type, field: dataclasses.Field[Any]) -> tuple[bool, bool]:
@@ -374,11 +384,8 @@ def _run_extract(
             raise SettingsError("no videos: give one or more paths, or --from-list FILE")
         if dry_run:
             return report_dry_run(request)
-        with ExitStack() as locks:
-            run = _spread_over_gpus(request, locks)
-            may_add_workers = _leaves_workers_open(request.run) and None not in run.device_names
-            request = dataclasses.replace(request, run=run, may_add_workers=may_add_workers)
-            return run_and_report(request, as_json=log_json, profile=profile, quiet=quiet)
+        with placed_on_gpus(request) as placed:
+            return run_and_report(placed, as_json=log_json, profile=profile, quiet=quiet)
 
 
 def _check_inputs(names: list[str], paths: tuple[str, ...], list_files: list[str]) -> None:
@@ -424,63 +431,3 @@ def _keep_spelling_of(config_keys: set[str], written_keys: Iterable[str]) -> Ite
         if named and named <= config_keys:
             raise SettingsError(render(error, ConfigKeys(find_spellings(written_keys)))) from error
         raise
-
-
-def _spread_over_gpus(request: Request, locks: ExitStack) -> RunSettings:
-    """Fill all local GPUs with processes, or the first GPU for `--device cuda`, with at most one process per video."""
-    run, videos = request.run, request.videos
-    if run.engine != "local" or run.devices is not None or not run.in_processes:
-        return run
-    if run.on_extraction == "print":  # printed features are unlabeled, and only a single process keeps them in order
-        return run
-    if run.workers is None and any(map(count_requests, request.features.values())):
-        return run  # each process would have `batch_size` requests in flight
-    # Start no more processes than there are videos, because CPU cores are divided among all processes. The number of
-    # videos is known only if all inputs are files, since a folder may hold many videos.
-    max_processes = run.workers or sys.maxsize
-    if isinstance(videos, tuple) and videos and all(map(_is_one_video, videos)):
-        max_processes = min(max_processes, len(videos))
-    if run.workers is not None:
-        run = dataclasses.replace(run, workers=max_processes)
-    are_small = all(_shares_gpu(request, name) for name in request.features)
-    is_one_per_gpu = any(map(needs_whole_gpu, request.features.values()))
-    gpus = []
-    if run.device is None:
-        gpus = assign_gpu_processes(are_small=are_small)
-        if is_one_per_gpu:
-            gpus = list(dict.fromkeys(gpus))
-        gpus = gpus[:max_processes]
-    elif run.device in ("cuda", "gpu"):
-        gpu = choose_device(run.device)
-        gpus = assign_gpu_processes(are_small=are_small, only=gpu)[: 1 if is_one_per_gpu else max_processes]
-        _report_idle_gpus(gpu)
-        if len(gpus) > 1 and run.workers is None and not locks.enter_context(try_locking_gpu(gpu)):
-            log.info("Using one worker, because another command already fills %s", gpu)
-            return run
-    if len(gpus) > 1:
-        return dataclasses.replace(run, device=None, devices=tuple(gpus))
-    if not gpus:
-        return run
-    return dataclasses.replace(run, device=gpus[0])
-
-
-def _shares_gpu(request: Request, name: str) -> bool:
-    """Return whether an extractor's model and its input are small enough for more processes on one GPU."""
-    settings = request.features[name]
-    facts = registry.family(request.get_feature(name)).get_model_facts(settings)
-    return facts.shares_gpu and not has_enlarged_input(settings)
-
-
-def _leaves_workers_open(run: RunSettings) -> bool:
-    """Return whether the user has chosen no number of processes. Several shards may share the machine."""
-    return run.workers is None and run.devices is None and run.shard is None and run.device in (None, "cuda", "gpu")
-
-
-def _is_one_video(path: object) -> bool:
-    return os.path.isfile(str(path)) and not is_archive(str(path))  # noqa: PTH113
-
-
-def _report_idle_gpus(used: Device) -> None:
-    idle = [str(device) for device in available_devices() if device.type == "cuda" and device != used]
-    if idle:
-        log.info("Using %s, and leaving %s idle; without --device, a run uses all GPUs", used, ", ".join(idle))
