@@ -16,7 +16,7 @@ from video_features.models.extractor import get_core
 CASES = dict(model_cases.CASES)
 # The packages with the published weights are too large to pack.
 CASES["lite0"] = replace(CASES["lite0"], checkpoints={"": ("timm", "tf_efficientnet_lite0")})
-CASES["shots"] = replace(CASES["shots"], label="shots (per 50 frames)", checkpoints={"": ("shots", "transnetv2")})
+CASES["shots"] = replace(CASES["shots"], label="shots (per window)", checkpoints={"": ("shots", "transnetv2")})
 
 
 def shrink_case(case: Case) -> Case:

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import asdict
-from functools import partial
+from functools import cache, partial
 from importlib import import_module
 from itertools import islice, product, zip_longest
 from pathlib import Path
@@ -44,22 +44,21 @@ from video_features.runtimes.devices import choose_device, describe_device
 from video_features.runtimes.timing import pop_timings
 from video_features.settings.parsing import get_setting_names
 
+# `fast` chooses fp16 only for published checkpoints, so synthetic weights need the setting `precision` for it.
 MODES: dict[str, dict[str, Any]] = {
-    "fp32": {"tf32": False},
-    "TF32": {"tf32": True},
-    "bf16": {"precision": "bf16"},
-    "fp16": {"precision": "fp16"},
-    "bf16, NVDEC": {"precision": "bf16", "decoder": "nvdec"},
+    "default": {},
+    "fast": {"fast": True},
+    "fast, fp16": {"fast": True, "precision": "fp16"},
+    "fp16, NVDEC": {"precision": "fp16", "decoder": "nvdec"},
 }
-# The largest difference from the CPU's embeddings that rounding explains. In bf16, a CPU reaches 0.09.
-BOUNDS = {"fp32": 1e-3, "TF32": 0.025, "fp16": 0.025, "bf16": 0.2, "bf16, NVDEC": 0.2}
+MAX_DIFFERENCE = 0.025  # from the CPU's embeddings, that the rounding of TF32 and fp16 explains
 ENCODERS = {"h264": "libx264", "hevc": "libx265", "av1": "libsvtav1", "vp8": "libvpx", "vp9": "libvpx-vp9"}
 DECODERS, COUNTS = ("cpu", "nvdec"), (1, 2, 4, 8)  # of threads, or of processes
 BUNNY_SECONDS, TIMES = 5.28, 12  # of 720p
 TIMES_FOR_RUNS = {"video": 120, "audio": 600}
-RUN_SECONDS = 12  # of each timed extraction; in a shorter one, the wait for the first batch would dominate
+RUN_SECONDS = 3  # of each timed extraction; in a shorter one, the wait for the first batch would dominate
 # Warm-up runs grow to these fractions of that time, while libraries choose their kernels.
-GROWTH = (1 / 8, 1 / 4, 1)
+GROWTH = (1 / 8, 1 / 3, 1)
 MOST_FLOW_SECONDS = 8  # of video: its flow takes 1.5 GB
 FRAMES = 40  # that are compared with those of the CPU
 SAMPLE_SECONDS = 0.1
@@ -85,7 +84,7 @@ def measure_part(part: str, folder: Path, device: str) -> Iterator[Machine | Run
         measure = {"decoding": measure_decoding, "processes": measure_processes}[part]
         yield from measure(folder, device, (1,) if is_small else COUNTS)
     else:
-        case, modes = (shrink_case(CASES[part]), ["fp32"]) if is_small else (CASES[part], [*MODES])
+        case, modes = (shrink_case(CASES[part]), ["default"]) if is_small else (CASES[part], [*MODES])
         yield from measure_modes(case, folder, device, modes, run_seconds=0 if is_small else RUN_SECONDS)
 
 
@@ -100,17 +99,24 @@ def measure_modes(
 ) -> Iterator[Run | Failure]:
     """Yield the results of a feature in each mode that it supports."""
     known = get_setting_names(family(case.feature).Settings)
-    exact = load_case(case, folder, "cpu").extract(case.source(folder), end_seconds=case.end_seconds)
+
+    @cache
+    def extract_on_cpu(*, fast: bool) -> Features:
+        """Return the fp32 embeddings. `fast` also changes the preprocessing, which must not count as a GPU's error."""
+        extractor = load_case(case, folder, "cpu", fast=fast, precision="fp32")
+        return extractor.extract(case.source(folder), end_seconds=case.end_seconds)
+
     for mode in modes:
         if not MODES[mode].keys() <= set(known):
             continue
         try:
             check_decoder(MODES[mode].get("decoder", "cpu"), device)
+            exact = extract_on_cpu(fast=MODES[mode].get("fast", False))
             extractor = load_case(case, folder, device, **MODES[mode])
             run = measure_mode(mode, extractor, exact, case, folder, run_seconds)
             yield run
-            if not run.difference <= BOUNDS[mode]:  # NaN, too
-                yield Failure(f"the embeddings differ by {run.difference:.1e}, more than {BOUNDS[mode]:g}", mode)
+            if not run.difference <= MAX_DIFFERENCE:  # NaN, too
+                yield Failure(f"the embeddings differ by {run.difference:.1e}, more than {MAX_DIFFERENCE:g}", mode)
         except Exception as error:  # the other modes may work
             yield Failure(one_line_message(error), mode)
         extractor = None

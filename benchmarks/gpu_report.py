@@ -14,7 +14,7 @@ MARKERS = "<!-- written by benchmarks/gpu.py -->", "<!-- end of benchmarks/gpu.p
 TARGET_EFFICIENCY = 0.8
 COLUMNS = (
     "feature",
-    "precision",
+    "mode",
     "model alone, embeddings/s",
     "decoding alone, embeddings/s",
     "whole run, embeddings/s",
@@ -60,7 +60,7 @@ class Run:
     """The measurements of a feature in one mode.
 
     Attributes:
-        mode: The precision, and NVDEC if the GPU also decodes.
+        mode: A key of `MODES` in gpu_parts.py.
         difference: The largest difference from the CPU's fp32 embeddings, relative to the largest value.
         alone: Embeddings per second of the models alone.
         decoding: The same for decoding alone.
@@ -112,7 +112,10 @@ def format_rate(value: float) -> str:
 
 
 def render_section(results: dict[str, Any]) -> str:
-    """Return the section of benchmarks/README.md for the results that gpu.py has saved."""
+    """Return the section of benchmarks/README.md for the results that gpu.py has saved.
+
+    Sentences about the conditions of a measurement can be added to the results by hand, as the list `remarks`.
+    """
     parts, machine, names = results["parts"], results["machine"], (*CASES, *THROUGHPUT_COLUMNS)
     lines = [(part, line) for part in names for line in parts.get(part, [])]
     good = [(part, {**line, "use": Utilization(**line["use"])}) for part, line in lines if "error" not in line]
@@ -122,35 +125,37 @@ def render_section(results: dict[str, Any]) -> str:
         for name, columns in THROUGHPUT_COLUMNS.items()
     }
     notes = [f"{part} {line.get('mode', '')}".strip() + f": {line['error']}" for part, line in lines if "error" in line]
-    notes += [f"{part}: not measured" for part in names if part not in parts]
+    missing = [part for part in names if part not in parts]
+    if missing:
+        notes.append(f"not measured: {', '.join(missing)}")
     note_list = "".join(f"- {note}\n" for note in notes)
+    remarks = " ".join(["All weights are synthetic, and each number comes from one run.", *results.get("remarks", [])])
     return f"""### GPUs
 
 `python benchmarks/gpu.py`: {machine["device"]}; {machine["machine"]}; {", ".join(results["days"])}.
+{remarks}
 
 {table}
 
 {note_list}
 | column | |
 |---|---|
-| precision | the setting `precision`, or `tf32=true`; NVDEC adds `decoder=nvdec` |
+| mode | `--fast` (which chooses TF32 for synthetic weights), `--precision fp16`, `--decoder nvdec` |
 | model alone | the inputs of the whole run, already preprocessed and in full batches |
 | decoding alone | the same time range, with one decoder |
 | whole run | from a file (720p at 25 fps, or audio) to embeddings in memory, in one process |
 | efficiency | the whole run, relative to the slower of model and decoding; bold below {TARGET_EFFICIENCY} |
 | bottleneck | what the decoding thread spends most of its time on, or waiting for |
 | memory | PyTorch's peak on the GPU |
-| difference | from the CPU's fp32 embeddings, relative to the largest value |
+| difference | from the CPU's fp32 embeddings with the same preprocessing, relative to the largest value |
 
 Decoding the same video in several threads:
 
 {throughput["decoding"]}
 
-ResNet-50 in fp32, in several processes on one GPU:
+ResNet-50 with default settings, in several processes on one GPU:
 
 {throughput["processes"]}
-
-All weights are synthetic.
 """
 
 

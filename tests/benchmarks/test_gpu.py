@@ -144,9 +144,11 @@ def test_packed_folder_runs_offline(extent: str, tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_long_run_is_compared_with_fp32(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(gpu_parts.TIMES_FOR_RUNS, "video", 1)
-    exact, rounded = gpu_parts.measure_modes(TINY, tmp_path, "cpu", ["TF32", "bf16"], run_seconds=0.2)
-    assert isinstance(exact, Run) and isinstance(rounded, Run)
-    assert exact.difference == 0 and 1e-4 < rounded.difference < 0.05, "a CPU has no TF32, and bf16 has 8 bits"
+    modes = ["default", "fast", "fast, fp16"]
+    default, fast, rounded = gpu_parts.measure_modes(TINY, tmp_path, "cpu", modes, run_seconds=0.2)
+    assert isinstance(default, Run) and isinstance(fast, Run) and isinstance(rounded, Run)
+    assert default.difference == fast.difference == 0, "a CPU has no TF32, and the resize filter is no error"
+    assert 1e-5 < rounded.difference < 0.01, "fp16 has 11 bits"
 
 
 def test_model_time_assumes_full_batches(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -193,7 +195,7 @@ def test_results_are_saved_and_resumed(
 def test_the_cpu_does_not_pass_for_nvdec(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gpu_parts, "choose_device", lambda name: Device("cuda", 0))
     monkeypatch.setattr("video_features.media.video.video_track.create_gpu_decoder", lambda *given: None)
-    (found,) = gpu_parts.measure_modes(TINY, tmp_path, "cuda:0", ["bf16, NVDEC"], run_seconds=0)
+    (found,) = gpu_parts.measure_modes(TINY, tmp_path, "cuda:0", ["fp16, NVDEC"], run_seconds=0)
     assert isinstance(found, Failure) and "the GPU does not decode" in found.error
 
 
@@ -227,13 +229,12 @@ def test_the_frames_of_each_codec_are_compared(
     assert sys.platform != "linux" or os.sched_getscheduler(0) != os.SCHED_FIFO, "other processes would starve"
 
 
-@pytest.mark.parametrize("difference", [0.21, float("nan")])
+@pytest.mark.parametrize("difference", [0.026, float("nan")])
 def test_wrong_embeddings_are_an_error(difference: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(gpu_parts, "load_case", lambda *given, **settings: mock.Mock())
     monkeypatch.setattr(gpu_parts, "measure_mode", lambda *given: replace(RUN, difference=difference))
-    _, failure = gpu_parts.measure_modes(CASES["resnet18"], tmp_path, "cpu", ["bf16"], run_seconds=0)
-    assert isinstance(failure, Failure) and "more than 0.2" in failure.error
-    assert gpu_parts.BOUNDS.keys() == gpu_parts.MODES.keys()
+    _, failure = gpu_parts.measure_modes(CASES["resnet18"], tmp_path, "cpu", ["default"], run_seconds=0)
+    assert isinstance(failure, Failure) and "more than 0.025" in failure.error
 
 
 @pytest.mark.slow
@@ -282,7 +283,10 @@ def test_section_lists_missing_parts(tmp_path: Path) -> None:
     text = document.read_text(encoding="utf-8")
     assert text.startswith("Before\n") and text.endswith("\nAfter\n") and "Not measured yet" not in text
     assert "NVIDIA H200 (cuda:0); a processor; 2026-01-02." in text and "| clip ViT-B/32 | bf16 | 8,000 |" in text
-    assert "- clip fp16: out of memory\n- decoding: no time\n" in text and "- resnet50: not measured\n" in text
+    assert (
+        "- clip fp16: out of memory\n- decoding: no time\n" in text
+        and "- not measured: resnet50, resnet18, r21d" in text
+    )
     assert gpu_report.MARKERS[0] in gpu_report.DOCUMENT.read_text(encoding="utf-8")
 
 
