@@ -62,16 +62,16 @@ def read_help(feature: str) -> str:
 @pytest.mark.parametrize("name", WELL_KNOWN)
 def test_help_shows_the_model_of_a_short_name_as_the_default(name: str) -> None:
     text = read_help(name)
-    assert "[required]" not in text
+    assert "(no default)" not in text
     assert f"[default:{WELL_KNOWN[name].model}]" in text.replace(" ", "")
 
 
 def test_help_offers_only_the_model_options_that_work() -> None:
-    assert "[required]" in read_help("hf_video")
+    assert "(no default)" in read_help("hf_video")
     assert "--model " not in read_help("facebook/dinov2-small")  # a second model would be refused
     several = read_help("siglip,dinov2")
     assert "--siglip.model " in several and "--dinov2.model " in several
-    assert "--model " not in several and "[required]" not in several
+    assert "--model " not in several and "(no default)" not in several
 
 
 def test_short_help_of_captions_has_the_options_of_its_guide() -> None:

@@ -49,7 +49,7 @@ def test_several_features_are_joined_by_commas() -> None:
 
 def test_completes_models_of_the_selected_feature() -> None:
     for option in ("--model", "--model"):
-        assert completed("extract", "resnet", option, "") == resnet.NAMES
+        assert completed("extract", "resnet", option, "") == list(resnet.DIMENSIONS)
     assert completed("extract", "resnet", "a.mp4", "--model", "resnet1") == ["resnet18", "resnet101", "resnet152"]
     assert completed("extract", "raft", "--model", "s") == ["sintel", "sintel_v2"]
     assert completed("weights", "fetch", "r21d", "--model", "r2plus1d_18") == ["r2plus1d_18_16_kinetics"]

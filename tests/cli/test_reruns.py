@@ -12,6 +12,7 @@ from support.media.media_files import write_video
 from support.running import check_line, run_cli, run_line
 from support.warning_lists import get_warnings
 from video_features import iter_features
+from video_features._utils.signals import raise_if_stopped
 from video_features.cli.runs import remaining_work
 from video_features.cutting.job import CutJob
 from video_features.outputs.datasets.dataset_sink import DatasetSink
@@ -76,6 +77,16 @@ def test_outputs_that_the_run_replaces_are_left(unhurried, options):
 def test_features_that_do_not_apply_are_not_left(unhurried):
     check_line(f"extract colour,loudness a.mp4 c.mp4 d.mp4 e.mp4 {OPTIONS}")
     assert count_left(run_until_b(f"extract colour,loudness {ALL_VIDEOS} {OPTIONS}")) == "2 of 10 left"
+
+
+def test_the_count_does_not_wait_for_a_long_check(monkeypatch):
+    def decode_forever(self, task):
+        while True:
+            raise_if_stopped()
+
+    monkeypatch.setattr(remaining_work, "MAX_CHECK_SECONDS", 0.05)
+    monkeypatch.setattr(remaining_work.RemainingWork, "_count_finished", decode_forever)
+    assert count_left(run_until_b(f"extract colour {ALL_VIDEOS} {OPTIONS}")) == "at most 4 of 5 left"
 
 
 def test_a_long_list_gets_an_upper_bound(monkeypatch):

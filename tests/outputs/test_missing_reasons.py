@@ -65,7 +65,7 @@ def test_reason_is_known_if_no_video_has_features():
 def test_index_contains_the_videos_that_have_features(folder):
     index = open_index("out")
     assert all(video in index for video in ["silent", "v/silent.mp4", Path("v/talk.wav"), *index.videos])
-    assert not any(video in index for video in ["v/corrupt.mp4", "typo.mp4", "", None, 3])
+    assert not any(video in index for video in ["v/corrupt.mp4", "typo.mp4", ""])
 
 
 def test_warnings_about_a_folder_give_one_example_per_cause(folder, caplog):

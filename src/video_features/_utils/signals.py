@@ -78,7 +78,7 @@ class _ThreadState(threading.local):
 _this_thread = _ThreadState()
 
 
-def set_stop_condition(is_stopping: Callable[[], bool]) -> None:
+def set_stop_condition(is_stopping: Callable[[], bool] | None) -> None:
     """Make `raise_if_stopped` and `wait_for_result` raise in this thread once `is_stopping` returns True."""
     _this_thread.is_stopping = is_stopping
 

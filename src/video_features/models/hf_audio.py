@@ -131,8 +131,8 @@ WHISPER_FP16_MODELS = ("openai/whisper-tiny", "openai/whisper-base", "openai/whi
 class HfAudioSettings(AudioSettings):
     model_name: str = setting(
         "",
-        "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, such as laion/clap-htsat-unfused, or a "
-        "folder. `video-features models hf_audio` lists examples of each architecture.",
+        "Checkpoint (no default): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as laion/clap-htsat-unfused, "
+        "or a folder. `video-features models hf_audio` lists examples of each architecture.",
         metavar="NAME|DIR",
     )
     layer: int | None = setting(

@@ -115,7 +115,7 @@ BF16_TYPES = ("siglip", "dinov2", "vit")
 class HfImageSettings(FrameSettings, ResizeSettings):
     model_name: str = setting(
         "",
-        "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/dinov2-base, or a "
+        "Checkpoint (no default): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/dinov2-base, or a "
         "folder. `video-features models hf_image` lists examples.",
         metavar="NAME|DIR",
     )

@@ -204,8 +204,9 @@ CHECKPOINTS = {
 class HfVideoSettings(ClipSettings, ResizeSettings):
     model_name: str = setting(
         "",
-        "Checkpoint: OWNER/NAME[@REVISION] on the Hugging Face Hub, such as facebook/vjepa2-vitl-fpc64-256, "
-        "or a folder. `video-features models hf_video` lists checkpoints with a known clip length and frame rate.",
+        "Checkpoint (no default): OWNER/NAME[@REVISION] on the Hugging Face Hub, such as "
+        "facebook/vjepa2-vitl-fpc64-256, or a folder. `video-features models hf_video` lists checkpoints with a known "
+        "clip length and frame rate.",
         metavar="NAME|DIR",
     )
     step_size: int | None = setting(

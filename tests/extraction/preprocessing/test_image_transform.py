@@ -55,7 +55,7 @@ def test_center_of_large_frames_matches_pil(interpolation: str) -> None:
     assert_equal_to_the_last_bit(library, [(1080, 1920), (720, 1280), (817, 1919), (1920, 1080)])
 
 
-@pytest.mark.parametrize("name", resnet.NAMES)
+@pytest.mark.parametrize("name", list(resnet.DIMENSIONS))
 def test_matches_the_resnet_transform(name: str) -> None:
     assert_equal_to_the_last_bit(get_model_weights(name).IMAGENET1K_V1.transforms(), SIZES)
 

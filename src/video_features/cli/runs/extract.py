@@ -299,8 +299,6 @@ def _setting_options(
         if isinstance(default, tuple) and metavar == "R,G,B":
             default_text = ",".join(f"{value:g}" for value in default)
         help = f"{help}  [default: {default_text}]"
-    elif field.name == "model_name":
-        help = f"{help}  [required]"
     complete = completion.get_setting_completer(field, choices, features)
     make_option = partial(_make_option, prefix=prefix, metavar=metavar, shell_complete=complete)
     names = _option_names(field.name, taken, is_model=is_model_field(field))

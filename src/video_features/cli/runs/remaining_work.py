@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from ..._utils.logs import log_and_ignore
+from ..._utils.signals import raise_if_stopped, set_stop_condition
 from ...errors import VideoFeaturesError
 from ...results import NOT_APPLICABLE, Outcome
 from ...storage.paths.locations import is_remote
@@ -47,6 +48,18 @@ class Remainder(NamedTuple):
         return f"{finished}{bound}{self.left} of {self.total} left"
 
 
+@contextmanager
+def _cut_short_after(seconds: float) -> Iterator[None]:
+    """Leave the block at a second Ctrl-C, or after this time. The check of an old output may decode a whole video."""
+    deadline = time.monotonic() + seconds
+    set_stop_condition(lambda: time.monotonic() > deadline)
+    try:
+        with suppress(KeyboardInterrupt):
+            yield
+    finally:
+        set_stop_condition(None)
+
+
 class RemainingWork:
     """Notes a job's outcomes, and asks the update decision about the other videos if the job stops."""
 
@@ -70,15 +83,12 @@ class RemainingWork:
             return Remainder(total, unreported)
         finished, is_exact = 0, False
         if self._can_check_quickly():
-            deadline = time.monotonic() + MAX_CHECK_SECONDS
             ignoring_errors = log_and_ignore((VideoFeaturesError, OSError), log, "Cannot count what is left")
-            with ignoring_errors, suppress(KeyboardInterrupt):  # a second Ctrl-C ends only the count
+            with ignoring_errors, _cut_short_after(MAX_CHECK_SECONDS):
                 for task in self._iter_tasks():
-                    if time.monotonic() > deadline:
-                        break
+                    raise_if_stopped()
                     finished += self._count_finished(task)
-                else:
-                    is_exact = True
+                is_exact = True
         return Remainder(total, max(0, unreported - finished), finished, is_exact)
 
     def _can_check_quickly(self) -> bool:

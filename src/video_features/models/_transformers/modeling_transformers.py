@@ -192,6 +192,7 @@ def _load_state(config: Any, state: StateDict, path: Path, dtype: torch.dtype) -
             dtype=dtype,
             output_loading_info=True,
             ignore_mismatched_sizes=True,
+            use_kernels=False,  # by default, transformers may download compiled code from the Hub and run it
         )
     except (RuntimeError, ValueError) as error:
         raise WeightsError(f"{path}: not the weights of this model; {one_line_message(error)}") from error

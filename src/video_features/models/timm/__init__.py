@@ -105,7 +105,7 @@ class _Architecture(NamedTuple):
 class TimmSettings(FrameSettings, ResizeSettings):
     model_name: str = setting(
         "",
-        "Model: a name such as resnet50.a1_in1k, a folder that timm has saved, or "
+        "Model (no default): a name such as resnet50.a1_in1k, a folder that timm has saved, or "
         "hf-hub:OWNER/NAME[@REVISION] for a repository on the Hugging Face Hub. `video-features models timm` lists "
         "timm's own models.",
         metavar="NAME",

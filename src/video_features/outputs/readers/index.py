@@ -139,10 +139,10 @@ class OutputIndex:
         videos = pluralize(len(self.listing.group_all()), "video")
         return f"OutputIndex({self.name!r}, {videos}, features={self.features})"
 
-    def __contains__(self, video: object) -> bool:
+    def __contains__(self, video: str | PathLike[str] | SavedVideo) -> bool:
         if isinstance(video, SavedVideo):
             video = video.path
-        return isinstance(video, str | PathLike) and bool(self._match(fspath(video)).videos)
+        return bool(self._match(fspath(video)).videos)
 
     @property
     def name(self) -> str:
