@@ -9,8 +9,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from video_features.models import registry
-
 # {part of the setting `weights`, or "": (FAMILY, checkpoint)}. tests/golden/FAMILY_keys.json has the tensors' shapes.
 Checkpoints = dict[str, tuple[str, str]]
 
@@ -292,4 +290,6 @@ FAMILIES = {
 
 
 def list_cpu_tuned_features() -> list[str]:
+    from video_features.models import registry  # benchmarks/gpu.py imports this file before it installs the package
+
     return [feature for feature in FAMILIES if registry.family(feature).model_facts.is_cpu_tuned]
