@@ -63,7 +63,7 @@ def drive_workers(videos: list[Path], out: Path, sample: Outcome, bundle: int) -
         def __init__(self, *args: Any) -> None:
             pass
 
-        def ready(self) -> WorkerReady:
+        def ready(self, *, has_conversion_failed: bool) -> WorkerReady:
             return WorkerReady(ray.get_runtime_context().get_node_id(), [])
 
         def extract(self, tasks: list[Task]) -> BundleDone:
