@@ -106,7 +106,10 @@ def test_pixels_bit_depth_and_color_tags_are_kept(options: str, tmp_path: Path) 
     for clip in (cut_one(source, tmp_path / "clips", crf=0), cut_one(source, tmp_path / "copies", copy=True)):
         assert describe(clip, "pix_fmt", *COLOR_TAGS) == tags
         assert np.abs(displayed(clip, format="rgb48le") - pixels).mean() < 128
-    assert describe(cut_one(source, tmp_path / "small", size=32), *COLOR_TAGS) == tags[1:]
+    # Clips of another size are for training, so HDR is tone-mapped unless it is to stay as stored.
+    assert describe(cut_one(source, tmp_path / "stored", size=32, as_stored=True), *COLOR_TAGS) == tags[1:]
+    expected = ("tv", "bt709", "bt709", "bt709") if "bt2020" in options else tags[1:]
+    assert describe(cut_one(source, tmp_path / "small", size=32), *COLOR_TAGS) == expected
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ import torch
 from doc_examples import FakeRuntime, fake_models, run_page
 
 from support.media.media_files import write_video
+from support.running import run_line
 
 __all__ = ["fake_models"]
 
@@ -35,10 +36,13 @@ def embed_mean_color(runtime: FakeRuntime, frames: Sequence[Any]) -> tuple[Any, 
 def test_head_learns_and_ignores_padding(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fake_models: None) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(FakeRuntime, "forward", embed_mean_color)
-    for color in COLORS:
+    table = ["path,label,split"]
+    for color in sorted(COLORS):
         for length, split in SPLIT_BY_LENGTH.items():
             Path("data", split, color).mkdir(parents=True, exist_ok=True)
             write_color_video(f"data/{split}/{color}/{length}.mp4", color, length)  # without audio
+            table.append(f"data/{split}/{color}/{length}.mp4,{color},{split}")
+    Path("labels.csv").write_text("\n".join(table))
     Path("data/train/red/corrupt.mp4").write_text("damaged")
     write_color_video("video.mp4", "green", 4)
 
@@ -57,3 +61,6 @@ def test_head_learns_and_ignores_padding(tmp_path: Path, monkeypatch: pytest.Mon
     padded = session["head"](embeddings, mask)[0]
     alone = session["head"](embeddings[:1, :1], mask[:1, :1])[0]
     torch.testing.assert_close(padded, alone)
+
+    # The guide's alternative, labels in a table, needs no second extraction.
+    assert "0 done, 12 skipped" in run_line("extract clip --from-list labels.csv --fps 2 -o training").stderr

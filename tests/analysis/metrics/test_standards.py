@@ -108,7 +108,8 @@ def test_embeddings_and_metrics_match_the_published_code(
     [
         (16, {}, [16]),
         (17, {}, [17]),
-        (32, {}, [17]),  # as with both streams
+        (32, {"tail": "drop"}, [17]),  # as with both streams
+        (32, {}, [17, 32]),
         (33, {}, [17, 33]),
         (16, {"step_size": 1}, [16]),
         (16, {"step_size": 64}, [16]),
