@@ -22,6 +22,7 @@ from video_features.models import registry
 from video_features.outputs.file_names import OutputPaths
 from video_features.outputs.formats.numpy import FORMAT as NUMPY_FORMAT
 from video_features.settings.parsing import get_model_name
+from video_features.settings.shared import get_group
 from video_features.weights import Weights
 
 VIDEOS = ("bikes", "bigbuckbunny")
@@ -155,7 +156,7 @@ class FamilyInfo:
 def _is_listed(field: dataclasses.Field[Any]) -> bool:
     if field.name in ("frame_step", "resize") and field.default == "auto":  # the family has its own rule
         return True
-    return field.name in LISTED_SETTINGS or field.metadata["group"] is None  # only shared settings have a group
+    return field.name in LISTED_SETTINGS or get_group(field.name) is None  # only shared settings have a group
 
 
 def format_shape(*sizes: Any) -> str:

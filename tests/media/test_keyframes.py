@@ -227,6 +227,18 @@ def test_result_is_the_same_when_another_feature_needs_every_frame(
         assert sampler.expected_count() == pytest.approx(len(alone), abs=0 if name in INDEXED else 2)
 
 
+@pytest.mark.parametrize("name", ["wmv2.wmv", "wmv2.avi"])
+def test_keyframes_are_found_while_another_feature_skips_frames(
+    video: Callable[[str], Path], folder: Path, name: str
+) -> None:
+    """In these files, a low frame rate can skip packets, although `keyframes` alone decodes them all."""
+    with av.open(str(video(name))) as container:
+        flagged = [float(packet.pts * packet.time_base) for packet in container.demux(video=0) if packet.is_keyframe]
+    keyframes = frames(folder, keyframes=True, min_gap_seconds=0)
+    found, _ = extracted(video(name), None, keyframes, frames(folder, extraction_fps=2))
+    assert len(flagged) > 5 and found.start_seconds.tolist() == pytest.approx(flagged)
+
+
 @pytest.mark.parametrize(
     ("name", "settings", "starts"),
     [

@@ -305,7 +305,9 @@ class _SparseReader:
             start = self._times.starts[index]
             if index > next_index:
                 yield Frame(self._times.starts[next_index], start, self._fail_on_skipped_frame)
-            yield self._track.build_frame(decoded, start, self._times.start_of(index + 1), neighbors)
+            frame = self._track.build_frame(decoded, start, self._times.start_of(index + 1), neighbors)
+            frame.is_keyframe = self._times.is_keyframe(index)  # the track has not seen the packets
+            yield frame
             next_index = index + 1
         if next_index < count:
             yield Frame(self._times.starts[next_index], self._times.end, self._fail_on_skipped_frame)
