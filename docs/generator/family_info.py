@@ -22,13 +22,13 @@ from video_features.models import registry
 from video_features.outputs.file_names import OutputPaths
 from video_features.outputs.formats.numpy import FORMAT as NUMPY_FORMAT
 from video_features.settings.parsing import get_model_name
-from video_features.settings.shared import get_group
 from video_features.weights import Weights
 
 VIDEOS = ("bikes", "bigbuckbunny")
 EMPTY_CELL = "–"
 HEIGHT, WIDTH = 272, 640  # frame size of bikes.mp4, used for the example shapes
-LISTED_SETTINGS = ("weights", "extraction_fps", "stack_size", "step_size", "crop_rounding")  # although they are shared
+# Listed although they are shared.
+LISTED_SETTINGS = ("weights", "extraction_fps", "stack_size", "step_size", "crop_rounding", "preview")
 # Each page's example uses the first of these that its family accepts.
 EXAMPLES: tuple[dict[str, Any], ...] = (
     {"hop_seconds": 0.32},
@@ -156,7 +156,7 @@ class FamilyInfo:
 def _is_listed(field: dataclasses.Field[Any]) -> bool:
     if field.name in ("frame_step", "resize") and field.default == "auto":  # the family has its own rule
         return True
-    return field.name in LISTED_SETTINGS or get_group(field.name) is None  # only shared settings have a group
+    return field.name in LISTED_SETTINGS or field.metadata["group"] is None  # only shared settings have a group
 
 
 def format_shape(*sizes: Any) -> str:
