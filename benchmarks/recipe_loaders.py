@@ -6,7 +6,8 @@ CLONE is an unchanged clone of v-iashin/BMT, happyharrycn/actionformer_release o
 its code, and fails unless the loader returns the values that were extracted. It also compares CLIP's features with
 those of Moment-DETR's own extractor, and the start of BMT's sample video with BMT's published features.
 
-ActionFormer needs the extra tvl1, h5py, joblib and pandas. Moment-DETR needs ffmpeg-python and pandas.
+ActionFormer needs the extra tvl1, h5py, joblib and pandas. Moment-DETR needs ffmpeg-python, pandas and
+`torch.jit.load`, which PyTorch 2.16 no longer has.
 """
 
 from __future__ import annotations
