@@ -80,7 +80,7 @@ def test_new_replaced_and_removed_outputs_are_noticed():
     extract_level("a", 120, overwrite=True)
     assert load_level("out", video="/elsewhere/day1/a.mp4") == 120
     shutil.rmtree("out/colour")
-    with pytest.raises(OutputError, match="no finished outputs"):
+    with pytest.raises(OutputError, match="its output was removed"):
         load_features("out", video="a")
 
 

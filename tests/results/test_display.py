@@ -68,7 +68,9 @@ def test_reports_are_those_of_the_commands(tmp_path: Path) -> None:
     labels = tmp_path / "labels.csv"
     labels.write_text("path,label\n0.mp4,cat\n1.mp4,dog\n2.mp4,cat\n3.mp4,dog\n")
     report = print_command("classify", out, "--labels", labels)
-    assert repr(vf.classify(out, labels)) == report.replace("--group", "group")
+    assert repr(vf.classify(out, labels)) == report.replace("--group", "group").replace(
+        "--path-pattern", "path_pattern"
+    )
     assert repr(vf.compare(out, tmp_path / "other")) == print_command("compare", out, tmp_path / "other")
     assert print_command("duplicates", out, "--with-flat").startswith(f"{vf.find_duplicates(out, with_flat=True)}\n")
     html = vf.search(out, like="0.mp4@1")._repr_html_()  # the videos do not exist

@@ -40,7 +40,7 @@ WITHOUT_AUDIO = [
 ]
 # These declare their frames or audio samples exactly, so that a plan has the exact number of embeddings.
 EXACT = {"a.mp4", "ntsc.mp4", "a.avi", "images", "array", "a.wav"}
-RANGES = [(None, 1.3), (0.3, None), (0.41, 1.77), (0.667, 1.335), (0.9, 1.08), (1.1, 1.3), (1.5, 9), (0.2, 0.24)]
+RANGES = [(None, 1.3), (0.3, None), (0.41, 1.77), (0.667, 1.335), (0.9, 1.08), (1.1, 1.3), (1.5, 3), (0.2, 0.24)]
 
 
 @pytest.fixture(scope="module")
