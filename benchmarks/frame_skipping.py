@@ -95,8 +95,7 @@ def collect_videos() -> list[Path]:
 def find_best_moments(videos: list[Path], options: str, queries: np.ndarray) -> tuple[list[Moment], int]:
     """Return the most similar time step of all videos for each query, and the number of embeddings."""
     with tempfile.TemporaryDirectory() as folder:
-        command = [*harness.VIDEO_FEATURES, "extract", SIGLIP, *videos, *options.split(), "-o", folder]
-        harness.run(command, waits_for_orphans=False)  # `embed_text` may have started a child that never exits
+        harness.run([*harness.VIDEO_FEATURES, "extract", SIGLIP, *videos, *options.split(), "-o", folder])
         saved = [video_features.load_features(folder, video=video.stem) for video in videos]
         embeddings = np.concatenate([features.embeddings for features in saved])
         moments = [

@@ -160,9 +160,16 @@ def run(command: Command, environment: Mapping[str, str] | None = None, *, waits
 
 
 def _wait_for_children() -> Iterator[resource.struct_rusage]:
-    with suppress(ChildProcessError):
-        while True:
-            yield os.wait4(-1, 0)[2]
+    while children := _list_children():
+        yield os.wait4(children[0], 0)[2]
+
+
+def _list_children() -> list[int]:
+    """Leave out Python's resource tracker, which a progress bar may start, and which runs until this process exits."""
+    import psutil  # gpu.py imports this module before it installs any package
+
+    commands = {child.pid: child.as_dict(["cmdline"])["cmdline"] or [] for child in psutil.Process().children()}
+    return [pid for pid, words in commands.items() if "resource_tracker" not in " ".join(words)]
 
 
 def time_call[T](function: Callable[[], T]) -> tuple[float, T]:
