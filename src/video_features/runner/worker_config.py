@@ -48,8 +48,8 @@ class WorkerConfig:
         matches_labels_by_stem: Whether a label file applies only to the video with the same file stem, as it does in a
             run with several videos.
         feature_by_name: See `Request.feature_by_name`.
-        tracked: The parent process's `ExtractorCore.tracked` for each user-defined model. It tells workers which other
-            versions of the model's code count as the same model.
+        tracked: The parent process's `ExtractorCore.tracked` for each user-defined model. It lists the other
+            versions of the model's code that count as the same model.
         has_conversion_failed: Whether a conversion to OpenVINO has killed a worker, so that workers must use PyTorch.
         origins: Who has set each setting.
         run_folder: A temporary folder that the workers on this machine share, if the run uses a model's server.

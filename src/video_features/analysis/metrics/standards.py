@@ -18,7 +18,7 @@ class Standard:
     """A published metric, such as FVD, and how the user's embeddings deviate from the metric's definition."""
 
     metric: Literal["fvd", "fad"]
-    variant: str  # tells the published metrics of that name apart, such as "i3d-tfhub-16f"
+    variant: str  # distinguishes the published metrics of that name, such as "i3d-tfhub-16f"
     recipe: str  # the recipe that extracts the standard embeddings
     ddof: int  # covariances are divided by N − ddof
     description: str  # of the standard embeddings, as a noun phrase

@@ -12,7 +12,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import OutputError, escape_unprintable, pluralize, strip_location
 from ...media.video_spec import TIME_RANGE_PATTERN, Video
 from ...results import NOT_APPLICABLE
-from ...results.selectors import matches_selector, name_model
+from ...results.selectors import ModelLabel, matches_selector, name_model
 from ...storage.paths.locations import Location
 from ..run_log import LoggedOutcome, RunLog
 from .videos.expected_videos import VideoIndex, list_run_groups
@@ -45,8 +45,8 @@ class UnfinishedVideo:
         return PENDING_REASON if self.problem is None else str(self.problem.reason)
 
     def matches(self, selector: str | None) -> bool:
-        feature, _, model = self.label.partition(" ")
-        return matches_selector(selector, feature, model)
+        label = ModelLabel.parse(self.label)
+        return matches_selector(selector, label.feature, label.model)
 
     def describe_cause(self) -> str:
         """Return a phrase such as `vggish does not apply: no audio stream`."""
