@@ -14,7 +14,7 @@ from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.models import transparent_models
 from support.platforms import SYMLINKS_NEED_PRIVILEGE, skip_on_windows
 from support.running import check_line, extract_all, extract_refused, run_cli
-from support.stress.changing_settings import check_sequence
+from support.stress.changing_settings import check_sequence, watching
 from video_features import (
     Video,
     classify,
@@ -136,6 +136,28 @@ def test_output_that_lost_its_times_still_stops_other_settings():
     Path("out/pixels/a_end_timestamps_ms.npy").unlink()
     write("b", folder="w")
     assert "fps was 2 and is 4" in extract_refused("w", "pixels", runtime="torch", fps=4)
+
+
+@needs_ffmpeg
+@pytest.mark.parametrize("has_sidecar", [True, False], ids=["other format", "interrupted write"])
+def test_arrays_without_a_sidecar_keep_their_end_times_at_every_moment(has_sidecar):
+    """Without the end times, a later run would take the arrays for the reference tool's, and leave them in place."""
+
+    def check():
+        for array in Path("out/pixels").glob("?_pixels.npy"):
+            end_times = array.with_name(f"{array.name[0]}_end_timestamps_ms.npy")
+            if not array.with_suffix(".json").exists() and not end_times.exists():
+                alone.add(array.name)
+
+    write("abcd")
+    run(fps=2)
+    if not has_sidecar:
+        for name in "bcd":
+            Path(f"out/pixels/{name}_pixels.json").unlink()
+    alone = set()
+    with watching(check):
+        run(fps=2 if has_sidecar else 4, format="pickle", overwrite=True)
+    assert not alone and not list(Path("out/pixels").glob("*.npy"))
 
 
 @needs_ffmpeg

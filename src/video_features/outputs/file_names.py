@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
 from itertools import permutations, takewhile
-from pathlib import Path, PureWindowsPath
+from pathlib import Path, PurePosixPath, PureWindowsPath
 
 from ..errors import LongNameError, OutputError
 from ..storage import Storage
@@ -119,6 +119,15 @@ def list_array_endings(keys: Iterable[str], feature: str, format: Format | Datas
     if isinstance(format, BundleFormat):
         return [f"_{feature}{format.suffix}"]
     return [f"_{key}{format.suffix}" for key in keys]
+
+
+def order_for_removal(files: Iterable[str]) -> list[str]:
+    """Return files that have no sidecar, with the end times last.
+
+    The end times show that the other arrays are ours. If a kill left those arrays alone, they would pass for a finished
+    output of v-iashin/video_features.
+    """
+    return sorted(files, key=lambda file: (PurePosixPath(file).stem.endswith("_end_timestamps_ms"), file))
 
 
 def is_foreign_bundle(storage: Storage, name: str) -> bool:

@@ -30,7 +30,15 @@ from .buffers import Array, NpyFileBuffer, OutputBuffer, Staging
 from .checksums import checksum_file
 from .comparison.differences import diff
 from .edited_files import is_edited, set_aside_if_extended
-from .file_names import ExtraFiles, NameLimits, OutputPaths, check_characters, is_foreign_bundle, list_array_endings
+from .file_names import (
+    ExtraFiles,
+    NameLimits,
+    OutputPaths,
+    check_characters,
+    is_foreign_bundle,
+    list_array_endings,
+    order_for_removal,
+)
 from .formats import SIDECAR_SUFFIX, BundleFormat, Format, list_array_formats
 from .integrity import check_reference_output, check_sidecar_output
 from .metadata_format import VERSION_KEY, NewerFormatError
@@ -171,7 +179,7 @@ class FileSink:
         native = {file: staged[file] for file in native_files if file in staged}
         if previous is not None:  # the old sidecar must not describe a new array
             self.storage.remove([paths.sidecar])
-        self.storage.publish(native | staged, replaced)
+        self.storage.publish(native | staged, order_for_removal(replaced))
         if isinstance(self.root, Path):  # local files were renamed, so there is nothing to clean up
             staging.forget(staged.values())
         if streamed:

@@ -29,7 +29,7 @@ from ..storage.paths.locations import Location, display_location
 from .datasets.dataset import UNPACKED_FOLDER, ShardedDataset
 from .datasets.packer import Packer
 from .edited_files import is_edited, is_extended
-from .file_names import is_foreign_bundle, list_array_endings
+from .file_names import is_foreign_bundle, list_array_endings, order_for_removal
 from .formats import DatasetFormat, list_array_formats
 from .readers.base import SavedOutput
 from .readers.caching.cached_folder import CachedFolder
@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 REPLACED_FOLDER = ".replaced"
 LOCK_POLL_SECONDS = 2
 
-type Leftovers = Mapping[str, Sequence[str]]  # {output name: its files}
+type Leftovers = Mapping[str, Sequence[str]]  # {output name: its files, in the order of their removal}
 
 
 @contextmanager
@@ -78,7 +78,7 @@ def list_leftovers(storage: Storage, model_folder: str, feature: str, outputs: I
     endings = {ending for format in formats for ending in list_array_endings(keys, feature, format)}
     stems = {file.removesuffix(ending) for file in files for ending in endings if file.endswith(ending)}
     leftovers = defaultdict[str, list[str]](list)
-    for file in files:
+    for file in order_for_removal(files):
         stem = file
         while stem and stem not in stems:  # the longest stem wins: `a_b_clip.npy` is not of `a`
             stem = stem.rpartition("_")[0]
