@@ -48,6 +48,15 @@ def test_subclass_inherits_no_measurement():
     assert (facts.is_built_in, facts.is_cpu_tuned, facts.fp16_models) == (False, False, ())
 
 
+def test_subclass_keeps_its_own_dimension():
+    class Projected(ResNet):
+        name = "projected"
+        dimension = 128
+
+    assert Projected(Projected.Settings()).dimension == 128
+    assert ResNet(ResNet.Settings(model_name="resnet18")).dimension == 512
+
+
 def test_user_declares_a_small_model_in_its_settings():
     class Small(Height):
         class Settings(FrameSettings):

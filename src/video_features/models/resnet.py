@@ -67,9 +67,9 @@ class ResNet(FrameModel):
 
     settings: Settings
 
-    def __init__(self, settings: Settings, *, predict: bool = False) -> None:
-        super().__init__(settings, predict=predict)
-        self.dimension = DIMENSIONS[self.model_name]
+    @property
+    def dimension(self) -> int:  # type: ignore[override]  # a property, so that a subclass can declare its own
+        return DIMENSIONS[self.model_name]
 
     @classmethod
     def list_models(cls) -> list[str]:
