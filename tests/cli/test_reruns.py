@@ -1,9 +1,11 @@
 """What a command says when an earlier run has already done a part of its work."""
 
 import json
+import os
 import re
 import shlex
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -13,8 +15,9 @@ from support.running import check_line, run_cli, run_line
 from support.warning_lists import get_warnings
 from video_features import iter_features
 from video_features._utils.signals import raise_if_stopped
-from video_features.cli.runs import remaining_work
+from video_features.cli.runs import remaining_work, run_job
 from video_features.cutting.job import CutJob
+from video_features.media.identification import fingerprint
 from video_features.outputs.datasets.dataset_sink import DatasetSink
 from video_features.outputs.file_sink import FileSink
 
@@ -87,6 +90,42 @@ def test_the_count_does_not_wait_for_a_long_check(monkeypatch):
     monkeypatch.setattr(remaining_work, "MAX_CHECK_SECONDS", 0.05)
     monkeypatch.setattr(remaining_work.RemainingWork, "_count_finished", decode_forever)
     assert count_left(run_until_b(f"extract colour {ALL_VIDEOS} {OPTIONS}")) == "at most 4 of 5 left"
+
+
+def test_the_count_stops_hashing_a_touched_video_in_time(monkeypatch):
+    def hash_slowly(files, on_block):
+        clock.return_value += 2 * remaining_work.MAX_CHECK_SECONDS
+        on_block()
+        pytest.fail("hashing continued")
+
+    check_line(f"extract colour e.mp4 {OPTIONS}")
+    os.utime("e.mp4", (1e9, 1e9))
+    clock = mock.Mock(return_value=0.0)
+    count = remaining_work.RemainingWork.count
+
+    def count_with_slow_disk(self):
+        monkeypatch.setattr(remaining_work, "time", mock.Mock(monotonic=clock))
+        monkeypatch.setattr(fingerprint, "hash_files", hash_slowly)
+        return count(self)
+
+    monkeypatch.setattr(remaining_work.RemainingWork, "count", count_with_slow_disk)
+    assert count_left(run_until_b(f"extract colour {ALL_VIDEOS} {OPTIONS}")) == "at most 4 of 5 left"
+    assert clock.return_value > 0
+
+
+def test_interrupt_repeats_no_line(monkeypatch):
+    print_outcome = run_job.print_outcome
+    printed = []
+
+    def print_and_interrupt_once(outcome, **options):
+        print_outcome(outcome, **options)
+        printed.append(outcome.location)
+        if len(printed) == 1:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(run_job, "print_outcome", print_and_interrupt_once)
+    check_line(f"extract colour a.mp4 b.mp4 {OPTIONS}", exit_code=130)
+    assert printed == ["a.mp4"]
 
 
 def test_a_long_list_gets_an_upper_bound(monkeypatch):

@@ -245,7 +245,8 @@ class OutcomePrinter:
             self._first_failures |= categories
 
     def flush(self) -> None:
-        for outcome in self._held_back:
+        while self._held_back:
+            outcome = self._held_back.pop(0)  # Ctrl-C flushes again, which must not repeat a line
             reason = outcome.reason
             if outcome.status == "failed":
                 if not self.repeats.add(reason, outcome.location, outcome.extractor_name):
@@ -255,7 +256,6 @@ class OutcomePrinter:
                 reason = to_message(reason, hints=[TRACEBACK_HINT])
             shown = replace(outcome, reason=reason)
             print_outcome(shown, quiet=self.quiet, with_speed=self.with_speed, with_logits=self.with_logits)
-        self._held_back.clear()
 
 
 @showing_next_commands()

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Protocol
 
+from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError
 from ...storage.atomic_write import Readable, hash_files
 from ...storage.file_versions import FileFacts, is_unchanged
@@ -98,14 +99,14 @@ class Fingerprint:
     @property
     def sha256(self) -> str | None:
         """The SHA-256 of the file, as `sha256sum` prints it, or of a folder's concatenated images."""
-        return self.compute_sha256()
+        return self.compute_sha256(raise_if_stopped)
 
     @property
     def known_sha256(self) -> str | None:
         """`sha256`, if it has been computed."""
         return self.digests.get("sha256")
 
-    def compute_sha256(self, on_block: Callable[[], object] = lambda: None) -> str | None:
+    def compute_sha256(self, on_block: Callable[[], object]) -> str | None:
         """Return `sha256`, and call `on_block` regularly while reading."""
         if self.sample_digest is None:
             return None
