@@ -50,7 +50,8 @@ def test_loading_gives_the_logged_reason(folder, reader):
 @pytest.mark.parametrize("reader", READERS)
 def test_no_reason_is_borrowed_from_another_video_or_feature(folder, reader):
     write_silent("w/corrupt.mp4", 99)
-    for name, feature in [("typo.mp4", "colour"), ("w/corrupt.mp4", "colour"), ("silent.mp4", "clip")]:
+    others = [("typo.mp4", "colour"), ("w/corrupt.mp4", "colour"), ("silent.mp4", "clip"), ("v/corrupt.mp4", "clip")]
+    for name, feature in others:
         with pytest.raises(OutputError, match=r"only of|for example"):
             READERS[reader](name, feature)
 

@@ -195,7 +195,7 @@ class OutputIndex:
         """Like `find`. `feature` only chooses the reason for the error."""
         videos = self.match_paths([name])[name]
         if not videos:
-            reason = self.explain_missing(name, feature) or self.explain_missing(name)
+            reason = self.explain_missing(name, feature)
             if reason is not None:
                 raise OutputError(f"{self.name}: {reason}")
             examples = self.listing.list_videos([0] if self.listing.outputs else [])
