@@ -467,6 +467,9 @@ def test_unreadable_outputs_are_not_replaced(file: str, number: int, embedded: l
     format = "parquet" if file == ".parquet" else "numpy"
     extract_colour(format=format)
     embedded.clear()
+    for path in Path("out/colour").glob("*.json"):  # otherwise the run may know the sidecar from its cache
+        path.touch()
+        path.parent.touch()
     with pytest.MonkeyPatch.context() as patch:
         fail_to_read(patch, file, number)
         if format == "parquet" or (file == "a_colour.json" and number != errno.EACCES):  # the folder's kind is unknown
