@@ -57,6 +57,17 @@ def test_subclass_keeps_its_own_dimension():
     assert ResNet(ResNet.Settings(model_name="resnet18")).dimension == 512
 
 
+def test_subclass_may_add_a_model():
+    class Wide(ResNet):
+        name = "wide"
+
+        @classmethod
+        def list_models(cls):
+            return ["wide_resnet50_2"]
+
+    assert Wide(Wide.Settings(model_name="wide_resnet50_2")).dimension == 2048
+
+
 def test_user_declares_a_small_model_in_its_settings():
     class Small(Height):
         class Settings(FrameSettings):

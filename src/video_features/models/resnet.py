@@ -69,7 +69,7 @@ class ResNet(FrameModel):
 
     @property
     def dimension(self) -> int:  # type: ignore[override]  # a property, so that a subclass can declare its own
-        return DIMENSIONS[self.model_name]
+        return DIMENSIONS.get(self.model_name, 2048)  # a subclass may add models, such as ResNeXt
 
     @classmethod
     def list_models(cls) -> list[str]:
