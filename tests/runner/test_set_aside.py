@@ -139,25 +139,27 @@ def test_output_that_lost_its_times_still_stops_other_settings():
 
 
 @needs_ffmpeg
-@pytest.mark.parametrize("has_sidecar", [True, False], ids=["other format", "interrupted write"])
-def test_arrays_without_a_sidecar_keep_their_end_times_at_every_moment(has_sidecar):
-    """Without the end times, a later run would take the arrays for the reference tool's, and leave them in place."""
+@pytest.mark.parametrize(
+    "settings",
+    [{"fps": 2, "format": "pickle", "overwrite": True}, {"fps": 4, "overwrite": True}, {"fps": 2, "prune": True}],
+    ids=["other format", "other values", "prune"],
+)
+def test_arrays_keep_their_end_times_at_every_moment(settings):
+    """Without the end times, an array that has lost its sidecar would pass for an output of the reference tool."""
 
     def check():
-        for array in Path("out/pixels").glob("?_pixels.npy"):
-            end_times = array.with_name(f"{array.name[0]}_end_timestamps_ms.npy")
-            if not array.with_suffix(".json").exists() and not end_times.exists():
-                alone.add(array.name)
+        for array in Path("out").rglob("?_pixels.npy"):
+            if not array.with_name(f"{array.name[0]}_end_timestamps_ms.npy").exists():
+                alone.add(array)
 
     write("abcd")
     run(fps=2)
-    if not has_sidecar:
-        for name in "bcd":
-            Path(f"out/pixels/{name}_pixels.json").unlink()
+    Path("out/pixels/c_pixels.json").unlink()  # as after an interrupted write
+    Path("v/d.mp4").unlink()
     alone = set()
     with watching(check):
-        run(fps=2 if has_sidecar else 4, format="pickle", overwrite=True)
-    assert not alone and not list(Path("out/pixels").glob("*.npy"))
+        assert run(**settings)["c"] == "done"
+    assert not alone
 
 
 @needs_ffmpeg

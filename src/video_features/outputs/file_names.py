@@ -122,12 +122,16 @@ def list_array_endings(keys: Iterable[str], feature: str, format: Format | Datas
 
 
 def order_for_removal(files: Iterable[str]) -> list[str]:
-    """Return files that have no sidecar, with the end times last.
+    """Return an output's data files with the end times last, and otherwise in the given order.
 
-    The end times show that the other arrays are ours. If a kill left those arrays alone, they would pass for a finished
-    output of v-iashin/video_features.
+    Without a sidecar, only the end times show that the other arrays are ours. If a kill left those arrays alone, they
+    would pass for a finished output of v-iashin/video_features.
     """
-    return sorted(files, key=lambda file: (PurePosixPath(file).stem.endswith("_end_timestamps_ms"), file))
+    return sorted(files, key=holds_end_times)
+
+
+def holds_end_times(file: str) -> bool:
+    return PurePosixPath(file).stem.endswith("_end_timestamps_ms")
 
 
 def is_foreign_bundle(storage: Storage, name: str) -> bool:

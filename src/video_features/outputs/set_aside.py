@@ -29,7 +29,7 @@ from ..storage.paths.locations import Location, display_location
 from .datasets.dataset import UNPACKED_FOLDER, ShardedDataset
 from .datasets.packer import Packer
 from .edited_files import is_edited, is_extended
-from .file_names import is_foreign_bundle, list_array_endings, order_for_removal
+from .file_names import holds_end_times, is_foreign_bundle, list_array_endings, order_for_removal
 from .formats import DatasetFormat, list_array_formats
 from .readers.base import SavedOutput
 from .readers.caching.cached_folder import CachedFolder
@@ -138,7 +138,7 @@ def _move_output(storage: Storage, target: str, output: SavedOutput) -> None:
 
 
 def _move_files(storage: Storage, target: str, files: Sequence[str]) -> None:
-    for file in files:
+    for file in sorted(files, key=holds_end_times, reverse=True):  # the end times first; see `order_for_removal`
         with suppress(FileNotFoundError):
             storage.copy(file, f"{target}/{file}")
     if not isinstance(storage.root, Path):
@@ -157,7 +157,7 @@ def _list_files(storage: Storage, output: SavedOutput) -> list[str]:
         others += map(output.folder.path, output.broken_links)
         main_files = set(map(output.folder.path, output.main_files))
         others.sort(key=main_files.__contains__)  # while these exist, the output stops a run with other settings
-        return [*(file for file in others if not is_foreign_bundle(storage, file)), sidecar]
+        return [*(file for file in order_for_removal(others) if not is_foreign_bundle(storage, file)), sidecar]
     return files
 
 

@@ -14,7 +14,7 @@ from ..messages import Message
 from ..outputs.datasets.dataset_sink import DatasetSink
 from ..outputs.datasets.packer import Packer
 from ..outputs.edited_files import is_edited, set_aside_if_extended
-from ..outputs.file_names import is_foreign_bundle
+from ..outputs.file_names import is_foreign_bundle, order_for_removal
 from ..outputs.formats import DatasetFormat
 from ..outputs.readers.caching.cached_folder import CachedFolder
 from ..outputs.readers.layouts.dataset_outputs import DatasetOutput
@@ -130,7 +130,7 @@ def _remove_files(output: SidecarOutput, storage: Storage, claims: ClaimManager 
         for path in paths:
             if is_edited(storage, path, metadata):
                 set_aside_edited(storage, path)
-        _remove_and_confirm(storage, paths)
+        _remove_and_confirm(storage, order_for_removal(paths))
         set_aside_if_extended(storage, sidecar, metadata)
         _remove_and_confirm(storage, [sidecar])
 
