@@ -100,6 +100,14 @@ def test_any_value_is_refused_with_a_reason_or_accepted(feature: str, data: st.D
     assert run.part[0] < run.part[1] and 1 <= len(run.device_names) <= 256
 
 
+@pytest.mark.parametrize("name", ["sampling", "model_kwargs", "layer", "layers"])
+@pytest.mark.parametrize("value", [10**5000, "a" * 5000], ids=["integer", "text"])
+def test_very_long_value_is_refused_briefly(name: str, value: Any) -> None:
+    with pytest.raises(SettingsError, match=name) as caught:
+        Request.from_settings("clip", {name: value})
+    assert len(str(caught.value)) < 1000
+
+
 _found: dict[str, Any] = {}
 
 

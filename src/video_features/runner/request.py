@@ -507,7 +507,10 @@ def _find_owners(
 
     def has_choice(feature: str) -> bool:
         choices = list_choices(classes[feature], name)
-        return not choices or str(unprefixed[name]) in choices
+        try:
+            return not choices or str(unprefixed[name]) in choices
+        except ValueError:  # Python refuses to format integers with thousands of digits
+            return False
 
     # A user's own setting, such as `window="hann"`, keeps its option. A flag is valid for all features.
     if get_group(name) is not None and not all(is_flag(feature) for feature in owners):

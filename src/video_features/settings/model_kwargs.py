@@ -33,7 +33,9 @@ def parse_model_kwargs(value: object) -> ModelKwargs:
     """Parse a mapping, text such as `img_size=224 global_pool=avg`, or a list of such texts. Raises SettingsError."""
     if isinstance(value, list | tuple):
         value = " ".join(map(str, value))
-    entries = value.items() if isinstance(value, Mapping) else _split_entries(str(value))
+    if not isinstance(value, str | Mapping):
+        raise _syntax_error(value)
+    entries = value.items() if isinstance(value, Mapping) else _split_entries(value)
     parsed = {}
     for name, item in entries:
         if not isinstance(name, str) or not name.isidentifier():

@@ -36,6 +36,7 @@ log = logging.getLogger(__name__)
 
 ANY_PART = "NAME"  # stands for a part that the user names, as in `questions.NAME`
 NULL_WORDS = ("null", "none")
+MAX_SUGGESTED_CHARACTERS = 300  # a longer value is not repeated in a hint
 MAX_EXPONENT = 400  # larger than any float; Fraction("1e999999999") would exhaust memory
 
 
@@ -101,6 +102,8 @@ def _suggest_modules(name: str | Setting, value: Any) -> list[Hint]:
     text = ",".join(map(str, value)) if isinstance(value, list | tuple) else value
     if setting not in ("layer", "layers") or not isinstance(text, str) or not re.search("[A-Za-z]", text):
         return []
+    if len(text) > MAX_SUGGESTED_CHARACTERS:
+        return [Hint("to select submodules by name, use {modules}")]
     return [Hint("to select submodules by name, use {modules}", modules=text)]
 
 
