@@ -67,9 +67,9 @@ FAULTS = [
     ),
     Fault(
         "an embedding ends one frame too early",
-        "extraction/inference/batching.py",
-        "spans[-1].end_seconds, padding",
-        "spans[-1].seconds, padding",
+        "extraction/inference/stream_chain.py",
+        "buffered.times.ends[rows[:, -1]]",
+        "buffered.times.starts[rows[:, -1]]",
         "models/test_clips.py",
     ),
     Fault(
@@ -175,7 +175,7 @@ FAULTS = [
     Fault(
         "the last frame is lost",
         "media/video/video_track.py",
-        "yield self.build_frame(decoded, start, self.decoded_until, Neighbors(self._previous))",
+        "yield self.build_frame(*self._pending, end * self.timing.timescale, (self._previous, None))",
         "pass",
         "media/test_video.py",
     ),
@@ -325,8 +325,8 @@ FAULTS = [
     Fault(
         "embeddings of a batch are swapped",
         "extraction/inference/batching.py",
-        "for crop in crops[start : start + size]]",
-        "for crop in reversed(crops[start : start + size])]",
+        "for items, index in crops]",
+        "for items, index in reversed(crops)]",
         "models/test_plugin.py",
     ),
     Fault(
@@ -345,9 +345,9 @@ FAULTS = [
     ),
     Fault(
         "NaN embeddings are saved",
-        "extraction/pipelines/feature_pipeline.py",
-        "if math.isfinite(stored) and are_scores_finite:",
-        "if True:",
+        "extraction/pipelines/finite_check.py",
+        "np.flatnonzero(~np.isfinite(stored)).tolist()",
+        "[]",
         "extraction/test_finite_check.py",
     ),
     Fault(

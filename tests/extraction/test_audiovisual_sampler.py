@@ -14,6 +14,7 @@ import pytest
 
 from support.media.media_files import gray_frames, write_audio
 from video_features.errors import MediaError
+from video_features.extraction.chunks import pack_frames, unpack_frames
 from video_features.extraction.sampling.audiovisual_sampler import AudioVisualSampler, FrameWithAudio
 from video_features.extraction.sampling.visual_sampler import FrameSource
 from video_features.media import AudioChunk, Frame, open_source
@@ -51,8 +52,14 @@ def audio_ranges(items: Iterator[Any] | list[Any]) -> list[tuple[int, list[int]]
     return found
 
 
+def push(sampler: AudioVisualSampler, sample: Frame | AudioChunk) -> list[Frame]:
+    chunks = sampler.push(pack_frames([sample]) if isinstance(sample, Frame) else sample)
+    return [item for chunk in chunks for item in unpack_frames(chunk)]
+
+
 def push_all(sampler: AudioVisualSampler, samples: list[Frame | AudioChunk]) -> list[tuple[int, list[int]]]:
-    return audio_ranges([item for sample in samples for item in sampler.push(sample)] + list(sampler.finish()))
+    items = [item for sample in samples for item in push(sampler, sample)]
+    return audio_ranges(items + [item for chunk in sampler.finish() for item in unpack_frames(chunk)])
 
 
 # Frame k at 5 fps starts at k / 5 s: sample 200 k, whose value is 200 k + 1.
@@ -88,25 +95,25 @@ def test_segment_has_the_same_frames_and_audio_as_the_full_video() -> None:
 def test_frames_do_not_wait_for_audio_that_has_ended() -> None:
     one = sampler()
     given = [sample for k in range(25) for sample in (frame(k), block(40 * k, 40))]
-    waiting = [len(audio_ranges(one.push(sample))) for sample in (*given, *(frame(k) for k in range(25, 500)))]
+    waiting = [len(audio_ranges(push(one, sample))) for sample in (*given, *(frame(k) for k in range(25, 500)))]
     assert sum(waiting) >= 5 * (20 - 5) - 1, "after 5 s without audio, frames go on with silence"
     with pytest.raises(MediaError, match="stores frames far from their audio"):
-        list(one.push(block(1000, 40)))
+        push(one, block(1000, 40))
 
 
 def test_late_silence_is_not_an_error() -> None:
     one = sampler()
     for k in range(500):
-        list(one.push(frame(k)))
-    list(one.push(block(0, 40, silent=True)))
+        push(one, frame(k))
+    push(one, block(0, 40, silent=True))
 
 
 def test_frame_displayed_for_a_minute_gets_all_its_audio() -> None:
     one = sampler(fps=0.1)
-    audio = [sample for k in range(600) for sample in audio_ranges(one.push(block(100 * k, 100)))]
+    audio = [sample for k in range(600) for sample in audio_ranges(push(one, block(100 * k, 100)))]
     assert not audio
     slide = Frame(Fraction(0), Fraction(60), lambda: np.zeros((2, 2, 3), np.uint8))
-    assert [levels[0] for _, levels in audio_ranges(one.push(slide))] == [(10_000 * k) % 30_000 + 1 for k in range(6)]
+    assert [levels[0] for _, levels in audio_ranges(push(one, slide))] == [(10_000 * k) % 30_000 + 1 for k in range(6)]
 
 
 def test_tracks_are_interleaved(tmp_path: Path) -> None:

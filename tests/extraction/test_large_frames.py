@@ -217,7 +217,7 @@ def test_what_was_counted_is_released(change: Callable[..., None], frames: Any) 
         list(extract(frames, "colour", source_fps=25, memory_limit=limit))
     gc.collect()  # errors refer to themselves
     get_memory_budget().limit = 1
-    assert not get_memory_budget().is_exceeded
+    assert get_memory_budget().has_room()
 
 
 @pytest.mark.parametrize("limit", [None, "2MB"])

@@ -21,7 +21,7 @@ from support.running import extract_as_planned
 from video_features import MediaError, SettingsError, Video, align, extract, load, load_features, plan, search
 from video_features.cli.main import cli
 from video_features.extraction import ImageTransform
-from video_features.extraction.inference.batching import PreprocessingChunk
+from video_features.extraction.inference.preprocessing_task import PreprocessingTask
 from video_features.media.containers.file_track import FileTrack
 from video_features.media.video.video_track import VideoFileTrack
 from video_features.runtimes.model_runner import ModelRunner
@@ -384,16 +384,16 @@ def test_frame_step_decodes_no_more_than_a_rate(suffix: str, tmp_path: Path, mon
     ("feature", "settings"), [("frames", {"steps": 1}), ("pairs", {"every": "1f", "window": "1s"})]
 )
 def test_frames_are_released(feature: str, settings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    alive: weakref.WeakSet[PreprocessingChunk] = weakref.WeakSet()
+    alive: weakref.WeakSet[PreprocessingTask] = weakref.WeakSet()
     counts = []
-    initialize = PreprocessingChunk.__init__
+    initialize = PreprocessingTask.__init__
 
-    def track(chunk: PreprocessingChunk, *arguments: Any) -> None:
+    def track(chunk: PreprocessingTask, *arguments: Any) -> None:
         initialize(chunk, *arguments)
         alive.add(chunk)
         counts.append(len(alive))
 
-    monkeypatch.setattr(PreprocessingChunk, "__init__", track)
+    monkeypatch.setattr(PreprocessingTask, "__init__", track)
     load(feature, **settings).extract(np.tile(FRAMES, (40, 1, 1, 1)), source_fps=25)
     assert max(counts) < len(counts) / 8
 

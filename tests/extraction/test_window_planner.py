@@ -7,7 +7,9 @@ from itertools import product
 
 import pytest
 
+from video_features.extraction.chunks import create_chunk
 from video_features.extraction.inference.window_planning import WindowPlanner
+from video_features.media.timeline.tick_ranges import TickRanges
 from video_features.media.timeline.windows import Window
 
 
@@ -16,7 +18,8 @@ def plan_windows(window: Window, next_window: Window | None, items: list[int], c
     windows, kept, found = WindowPlanner(window, next_window), list[int](), list[range]()
     for start in range(0, len(items), chunk):
         some = items[start : start + chunk]
-        kept += (needed := windows.select_needed(some))
+        needed = windows.select_needed(create_chunk(some, TickRanges.from_ticks(some, some)))
+        kept += needed.items
         found += windows.add(len(needed))
     return [[kept[number] for number in numbers] for numbers in [*found, *windows.end()]]
 

@@ -87,7 +87,7 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     build_frame = VideoFileTrack.build_frame
 
     def spy(self: VideoFileTrack, pixels: Any, start: Fraction, end: Fraction, neighbors: Any) -> Frame:
-        starts.append(float(start))
+        starts.append(float(start / self.timing.timescale))
         return build_frame(self, pixels, start, end, neighbors)
 
     monkeypatch.setattr(VideoFileTrack, "build_frame", spy)

@@ -21,8 +21,9 @@ from support.media.encoded_videos import COUNT, WRITE, moving, swapped, written
 from support.models.identity_extractors import extracted, frames, samples
 from support.warning_lists import assert_warnings
 from video_features import Features, MediaError
+from video_features.extraction.chunks import pack_frames
 from video_features.extraction.extractor import run_extractors
-from video_features.extraction.pipelines import feature_pipeline
+from video_features.extraction.pipelines import feeding
 from video_features.extraction.sampling.frame_sampler import FrameSampler
 from video_features.extraction.sampling.visual_sampler import FrameSource
 from video_features.media import identify, iter_frames, open_source
@@ -111,7 +112,7 @@ def decoded(monkeypatch: pytest.MonkeyPatch) -> list[Fraction]:
     original = VideoFileTrack.build_frame
 
     def frame(self: VideoFileTrack, pixels: Any, start: Fraction, end: Fraction, neighbors: Any) -> Any:
-        displayed.append(start)
+        displayed.append(Fraction(start, self.timing.timescale))
         return original(self, pixels, start, end, neighbors)
 
     monkeypatch.setattr(VideoFileTrack, "build_frame", frame)
@@ -125,7 +126,7 @@ def extracted_fully(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[Featu
 
     def whole(*given: Any) -> list[Features]:
         with monkeypatch.context() as patch:
-            patch.setattr(feature_pipeline, "build_frame_filter", lambda samplers: None)
+            patch.setattr(feeding, "build_frame_filter", lambda samplers: None)
             return extracted(*given)
 
     return whole
@@ -250,7 +251,7 @@ def test_sampler_predicts_the_frames_it_selects(
     with open_source(video("variable.mkv")) as source:
         sampler = FrameSampler(FrameSettings(**options), FrameSource(source.video, segment))
         displayed = list(iter_frames(source))
-        takes = [bool(list(sampler.push(frame))) for frame in displayed]
+        takes = [bool(list(sampler.push(pack_frames([frame])))) for frame in displayed]
         wants = [sampler.may_select(frame.seconds, frame.end_seconds) for frame in displayed]
         assert sampler.is_sparse and 0 < sum(takes) < len(takes)
         assert all(want or not take for take, want in zip(takes, wants, strict=True))

@@ -148,11 +148,11 @@ def test_avi_with_b_frames_has_monotonic_times(tmp_path: Path) -> None:
 
 
 def test_best_effort_timestamps_by_hand() -> None:
-    times = PresentationClock(Fraction(1, 10), start_ticks=0, fps=Fraction(10))
+    times = PresentationClock(Fraction(1, 10), origin=0, fps=Fraction(10))
     # Two presentation timestamps go back. From the second one on, the decoding timestamps are used.
     stamps = [(0, 0), (3, 1), (1, 2), (2, 3), (6, 4), (4, 5)]
-    found = [times.advance(pts, dts, expected=Fraction(0)) for pts, dts in stamps]
-    assert found == [Fraction(k, 10) for k in (0, 3, 3, 3, 4, 5)]
+    found = [times.advance(pts, dts, expect=Fraction) for pts, dts in stamps]
+    assert (found, times.timescale) == ([0, 3, 3, 3, 4, 5], 10)
 
 
 def test_concatenated_transport_streams_continue(tmp_path: Path) -> None:

@@ -5,6 +5,7 @@ import threading
 import time
 import weakref
 from pathlib import Path
+from types import SimpleNamespace
 
 import av
 import numpy as np
@@ -18,7 +19,11 @@ from support.cuda_stub.fork_server import ForkServer
 from support.media.media_files import gray_frames, tones, write_audio, write_video
 from video_features import Video, extract
 from video_features.extraction import ImageTransform, Stream, WithHead
-from video_features.extraction.inference.batching import Batcher, PreprocessingChunk
+from video_features.extraction.chunks import create_chunk
+from video_features.extraction.inference.backlog import Backlog
+from video_features.extraction.inference.batching import Batcher
+from video_features.extraction.inference.preprocessing_task import PreprocessingTask
+from video_features.media.timeline.tick_ranges import TickRanges
 from video_features.media.timeline.windows import Window
 from video_features.models import registry
 from video_features.models.base import VideoModel
@@ -220,9 +225,15 @@ def test_video_that_waits_for_its_batch_holds_no_decoder(settings, name, codec, 
 def test_time_limit_of_the_next_video_starts_after_a_wait(tmp_path, monkeypatch):
     """`ReadWaiting(None)` restarts the limit."""
     is_waiting, messages, create = threading.Event(), [], Arrays().create
-    send, wait_for_room = ThreadExecutor._send, Batcher.wait_for_room
+    send, wait_for_room = ThreadExecutor._send, Backlog.wait_for_room
     monkeypatch.setattr(ThreadExecutor, "_send", lambda self, message: messages.append(message) or send(self, message))
-    monkeypatch.setattr(Batcher, "wait_for_room", lambda *arguments: is_waiting.set() or wait_for_room(*arguments))
+
+    def release_model_between_videos(backlog, *arguments, **keywords):
+        if backlog.is_full():
+            is_waiting.set()
+        wait_for_room(backlog, *arguments, **keywords)
+
+    monkeypatch.setattr(Backlog, "wait_for_room", release_model_between_videos)
     register(
         "frames",
         monkeypatch,
@@ -235,6 +246,9 @@ def test_time_limit_of_the_next_video_starts_after_a_wait(tmp_path, monkeypatch)
 
 
 def test_item_without_a_size_fails_instead_of_hanging(monkeypatch):
-    monkeypatch.setattr(PreprocessingChunk, "_preprocess", lambda *_: [object()])
+    monkeypatch.setattr(PreprocessingTask, "_preprocess", lambda *_: [object()])
     with pytest.raises(AttributeError, match="shape"):
-        PreprocessingChunk(None, []).measure_first_item().result(timeout=30)
+        stream = SimpleNamespace(is_autoregressive=False)
+        PreprocessingTask(stream, create_chunk([None], TickRanges.from_ticks([0], [1]))).measure_first_item().result(
+            timeout=30
+        )

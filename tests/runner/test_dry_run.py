@@ -14,6 +14,7 @@ from click.testing import CliRunner
 from support.media.media_files import gray_frames, write_video
 from video_features import SettingsError, WeightsError, load, plan
 from video_features.cli.main import cli
+from video_features.extraction.chunks import pack_frames
 from video_features.extraction.sampling.frame_sampler import FrameSampler
 from video_features.extraction.sampling.visual_sampler import FrameSource
 from video_features.media import iter_frames, open_source
@@ -42,7 +43,7 @@ def test_the_number_of_frames_is_known_before_they_are_decoded(
     with open_source(video) as source:
         sampler = FrameSampler(FrameSettings(**settings), FrameSource(source.video))
         expected = sampler.expected_count()
-        taken = [sampled for frame in iter_frames(source) for sampled in sampler.push(frame)]
+        taken = [frame for chunk in sampler.push(pack_frames(list(iter_frames(source)))) for frame in chunk.items]
     assert expected == len(taken) == sampler.num_selected
     assert expected > 0
 

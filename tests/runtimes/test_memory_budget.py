@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import threading
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -21,8 +20,6 @@ from video_features.runtimes.memory_budget import (
 )
 from video_features.settings import RunSettings
 from video_features.settings.parsing import ByteSize
-
-TIMEOUT_SECONDS = 30
 
 
 def group(root: Path, entry: str, limits: dict[str, str]) -> Path:
@@ -82,30 +79,15 @@ def test_processes_share_the_default_limit(monkeypatch: pytest.MonkeyPatch) -> N
     assert get_memory_budget().limit == 10**9
 
 
-def test_a_frame_waits_until_it_fits() -> None:
-    counted = MemoryBudget(100)
-    first, held = counted.reserve_frames(60), threading.Event()
-
-    def hold_another() -> None:
-        counted.reserve_frames(60)
-        held.set()
-
-    threading.Thread(target=hold_another, daemon=True).start()
-    assert not held.wait(0.3)
-    first.release()
-    first.release()  # has no effect
-    assert held.wait(TIMEOUT_SECONDS)
-
-
-def test_a_frame_does_not_wait_for_what_only_more_frames_can_release() -> None:
-    counted = MemoryBudget(100)
-    batch = counted.reserve(150)
-    assert counted.is_exceeded
-    frame = counted.reserve_frames(60)
+def test_memory_counts_until_it_is_released_or_unreferenced() -> None:
+    budget = MemoryBudget(100)
+    frames, batch = budget.reserve(60), budget.reserve(30)
+    assert budget.has_room(10) and not budget.has_room(11)
+    frames.release()
+    frames.release()  # has no effect
+    assert budget.has_room(70) and not budget.has_room(71)
     del batch
-    assert not counted.is_exceeded, "memory that nothing refers to is not counted"
-    frame.release()
-    counted.reserve_frames(100)
+    assert budget.has_room(100)
 
 
 @pytest.mark.parametrize(

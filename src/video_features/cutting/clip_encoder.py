@@ -5,12 +5,14 @@ from __future__ import annotations
 import logging
 import math
 import sys
+from collections.abc import Iterable
 from fractions import Fraction
 from pathlib import Path
 
 from .._utils.logs import log_and_ignore
 from .._utils.signals import raise_if_stopped
 from ..errors import MediaError
+from ..extraction.chunks import Chunk, pack_frames, unpack_frames
 from ..extraction.sampling.frame_sampler import FrameSampler
 from ..extraction.sampling.visual_sampler import FrameSource
 from ..media import Frame, FrameTrack, MediaSource
@@ -63,8 +65,12 @@ class VideoClipEncoder:
 
     def push(self, frame: Frame) -> None:
         """Add the source's next frame."""
-        for selected in self.sampler.push(frame):
-            self._write(selected)
+        self._write_all(self.sampler.push(pack_frames([frame])))
+
+    def _write_all(self, selected: Iterable[Chunk[Frame]]) -> None:
+        for frames in selected:
+            for frame in unpack_frames(frames):
+                self._write(frame)
 
     def continue_after(self, last: Frame) -> None:
         """Keep the segment's audio after the video's last frame. A segment that starts later displays that frame."""
@@ -86,8 +92,7 @@ class VideoClipEncoder:
     def finish(self) -> WrittenClip | TooShort:
         """Complete the file. Raises MediaError if the segment has no frame."""
         if not self.sampler.is_done:
-            for selected in self.sampler.finish():
-                self._write(selected)
+            self._write_all(self.sampler.finish())
         if self._output is None:
             raise empty_range_error(self._source, "frame", self.sampler.track.end_seconds)
         num_frames = self.sampler.num_selected

@@ -48,6 +48,7 @@ from .filler_notice import FillerNotice, warn_if_mostly_filler
 from .inference.batching import Batcher
 from .inference.fast_mode import FastChoices
 from .inference.model_host import ModelHost, WeightsInMemory
+from .inference.stream_chain import Inference
 from .input_choices import (
     apply_pixel_settings,
     check_input_choices,
@@ -64,7 +65,6 @@ from .sampling.base import Sampler
 from .sampling.frame_sampler import FrameSampler
 from .sampling.sampler_factory import SamplerFactory
 from .sampling.trained_rate_samplers import TrainedRateSampler
-from .segments.segment_processor import Inference
 from .segments.segmentation import Segmentation, check_not_beyond_end, clip_segments, to_segment
 from .segments.shot_follower import ShotFollower
 from .stream import Stream, copy_with, flatten_streams
@@ -654,9 +654,9 @@ def run_extractors(
     try:
         results = _run_pipelines(source, extractors, cells, batcher)
     except Exception:
-        batcher.wait_until_idle()
+        batcher.backlog.wait_until_empty()
         raise
-    batcher.wait_until_idle()
+    batcher.backlog.wait_until_empty()
     return results
 
 

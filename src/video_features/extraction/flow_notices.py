@@ -10,13 +10,14 @@ import numpy as np
 from ..errors import escape_unprintable
 from ..messages import Hint, to_message
 from ..runtimes.memory_budget import format_gigabytes
-from .inference.batching import PendingWindow
+from .inference.batching import PendingWindows
 from .inference.model_host import ModelHost
 from .sampling.base import Sampler
 from .stream import Stream
 
 LARGE_FRAME_PIXELS = 10**6  # more than 720p, and over twice the size of Sintel's and KITTI's frames
 SMALLER_FRAMES_HINT = Hint("to use less memory, reduce the frames with {side_size}")
+ONE_SIZE_HINT = Hint("{side_size} gives frames with the same aspect ratio one size, or split the video there")
 REPEATED_FRAMES = "repeated frames"  # a topic of `warn_once`
 
 
@@ -31,15 +32,15 @@ class FlowNotices:
     sampler: Sampler | None  # None if the video is segmented or live, so that the number of pairs is unknown
     has_checked_size: bool = False
 
-    def add_window(self, stream: Stream, window: PendingWindow) -> None:
-        if not stream.is_frame_sized or stream.over is not None or len(window.items) != 2:
+    def add_windows(self, stream: Stream, windows: PendingWindows) -> None:
+        if not stream.is_frame_sized or stream.over is not None or stream.window.size != 2:
             return
         if not self.has_checked_size and has_side_size(stream, self.settings):
             self.has_checked_size = True
-            height, width = window.check_shape(stream.model)[-2:]
+            height, width = windows[:1].check_shape(stream.model)[-2:]
             warn_if_flow_is_large(self.get_host(stream), self.location, height, width, self._estimate_pairs())
-        first, second = window.items
-        if first.source_seconds == second.source_seconds:
+        pairs = [[task.source_seconds[position] for task, position in pair] for pair in windows.chunk.items]
+        if any(first == second for first, second in pairs):
             video = escape_unprintable(self.location)
             cause = f"{self.name}: flow is computed between repeated frames of {video}, and shows no motion there"
             hint = Hint("to avoid that, sample no more frames than the video has, as with a lower {extraction_fps}")

@@ -20,13 +20,14 @@ from ..messages import Hint, Message, Setting, either
 from ..runtimes.base import Array, Session
 from ..runtimes.memory_budget import format_gigabytes, get_memory_budget
 from ..weights import Weights
+from .chunks import Chunk
 from .layers.selection import ModelStructure
 from .predictions.zero_shot import ZeroShotPrompts, to_unit_length
 from .preprocessing.array_ops import repeat_last, single_item
 from .preprocessing.image_transform import ImageTransform
 from .sampling.audio_sampler import AudioSampler
 from .sampling.base import Sampler
-from .time_steps import StepJoiner, TimedEmbedding, TimeSteps
+from .time_steps import EmbeddingChunk, StepJoiner, TimedEmbedding, TimeSteps
 
 if TYPE_CHECKING:
     from torch import nn
@@ -55,11 +56,11 @@ def identity(features: Array, preprocessed: tuple[int, ...]) -> Array:
 class Chain(Protocol):
     """Computes the embeddings of one stream for one time range. `StreamChain` is the usual implementation."""
 
-    def push(self, items: Sequence[Any], /) -> Iterable[TimedEmbedding]: ...
-    def end(self, items: Sequence[Any], /) -> Iterable[TimedEmbedding]: ...
+    def push(self, items: Chunk[Any], /) -> Iterable[EmbeddingChunk]: ...
+    def end(self, items: Chunk[Any], /) -> Iterable[EmbeddingChunk]: ...
     @property
     def is_ready(self) -> bool: ...
-    def drain(self) -> Iterable[TimedEmbedding]: ...
+    def drain(self) -> Iterable[EmbeddingChunk]: ...
     def cancel(self) -> None: ...
 
 

@@ -4,24 +4,25 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
-from typing import Protocol
+from typing import Any, Protocol, Self
 
+import numpy as np
+
+from ..media.timeline.tick_ranges import Rows, TickRanges
 from ..media.timeline.windows import Window
 from ..results import ClassScore
 from ..runtimes.base import Array
+from .chunks import Chunk, select_rows
 from .predictions.class_scores import ClassScores
 
 
-@dataclass(frozen=True)
-class EmbeddingSpan:
-    """The time range of an embedding, with its padding, predictions and text."""
+@dataclass(frozen=True, kw_only=True)
+class Annotation:
+    """What a time step has besides its values and its times. Most have nothing."""
 
-    seconds: Fraction
-    end_seconds: Fraction
-    padding: int = 0  # padded frames in the window
     classes: tuple[ClassScore, ...] = ()  # best first
     text: str = ""  # kept if the stream has `has_texts`
     language: str = ""  # the spoken language, as a code such as "fr"
@@ -29,16 +30,62 @@ class EmbeddingSpan:
     scores: ClassScores | None = field(default=None, repr=False, compare=False)
     loss: str = ""  # a warning that the time step has no result, which is saved with the features
 
-    def with_scores(self, scores: ClassScores | None) -> EmbeddingSpan:
-        """Return the span with these scores and their best classes, if there are any."""
+    def with_scores(self, scores: ClassScores | None) -> Self:
+        """Return a copy with these scores and their best classes, if there are any."""
         return self if scores is None else replace(self, classes=scores.select_best(), scores=scores)
+
+
+NO_ANNOTATION = Annotation()
+
+
+@dataclass(frozen=True)
+class EmbeddingSpan(Annotation):
+    """The time range of one embedding, with its padding and its annotation."""
+
+    seconds: Fraction
+    end_seconds: Fraction
+    padding: int = 0  # padded frames in the window
 
 
 @dataclass(frozen=True)
 class TimedEmbedding:
+    """One row of an `EmbeddingChunk`, for code that joins or generates time steps one by one."""
+
     span: EmbeddingSpan
     value: Array
     steps: tuple[EmbeddingSpan, ...] = ()  # one span per time step, if the first axis of `value` is time
+
+
+@dataclass(frozen=True)
+class EmbeddingChunk(Chunk[Array]):
+    """Consecutive embeddings. `items` is usually one array, whose first axis has the rows."""
+
+    annotations: Sequence[Annotation]
+    steps: Sequence[tuple[EmbeddingSpan, ...]]  # see `TimedEmbedding`
+
+    def __getitem__(self, rows: Rows) -> EmbeddingChunk:
+        items, annotations = select_rows(self.items, rows), select_rows(self.annotations, rows)
+        return EmbeddingChunk(items, self.times[rows], self.padding[rows], annotations, select_rows(self.steps, rows))
+
+    def get_row(self, index: int) -> TimedEmbedding:
+        annotation = {name: getattr(self.annotations[index], name) for name in vars(NO_ANNOTATION)}
+        start, end = self.times.get_start(index), self.times.get_end(index)
+        span = EmbeddingSpan(start, end, int(self.padding[index]), **annotation)
+        return TimedEmbedding(span, self.items[index], self.steps[index])
+
+    def list_rows(self) -> list[TimedEmbedding]:
+        return [self.get_row(index) for index in range(len(self))]
+
+
+def pack_embeddings(embeddings: Iterable[TimedEmbedding]) -> list[EmbeddingChunk]:
+    """Return a list with one chunk, or an empty list if there are no embeddings."""
+    rows = list(embeddings)
+    if not rows:
+        return []
+    spans = [row.span for row in rows]
+    times = TickRanges.from_ticks([span.seconds for span in spans], [span.end_seconds for span in spans])
+    padding = np.array([span.padding for span in spans], np.int64)
+    return [EmbeddingChunk([row.value for row in rows], times, padding, spans, [row.steps for row in rows])]
 
 
 @dataclass(frozen=True)
@@ -53,26 +100,26 @@ class TimeSteps:
     frames: int | None = None
     seconds: Fraction | None = None
 
-    def spans(self, items: Sequence[EmbeddingSpan], padding: int, count: int) -> tuple[EmbeddingSpan, ...]:
+    def spans(self, items: Chunk[Any], padding: int, count: int) -> tuple[EmbeddingSpan, ...]:
         """Return the time range of each step of a window, omitting steps that are all padding.
 
         Args:
-            items: The time ranges of the window's frames, or the single time range of its audio.
+            items: The window's frames, or its single piece of audio.
             padding: How many of the frames are repeats of the last one.
             count: The number of steps in the model's output.
         """
+        times = items.times
         if self.frames is not None:  # a video model: each step covers `self.frames` frames
             num_real_frames = len(items) - padding
             spans = []
             for first in range(0, num_real_frames, self.frames):
                 stop = first + self.frames
                 num_padded = max(0, stop - num_real_frames)
-                spans.append(EmbeddingSpan(items[first].seconds, items[stop - 1].end_seconds, num_padded))
+                spans.append(EmbeddingSpan(times.get_start(first), times.get_end(stop - 1), num_padded))
             return tuple(spans)
         assert self.seconds is not None  # an audio model: each step lasts `self.seconds`
-        (audio,) = items
-        # `audio.padding` counts the steps that are all padding.
-        starts = [audio.seconds + step * self.seconds for step in range(count - audio.padding)]
+        (num_empty_steps,) = items.padding.tolist()
+        starts = [times.get_start(0) + step * self.seconds for step in range(count - num_empty_steps)]
         return tuple(EmbeddingSpan(start, start + self.seconds) for start in starts)
 
     def count_steps(self, window: Window, frames: int) -> int:

@@ -1,6 +1,6 @@
 """Timestamped frames and audio chunks, and the interface of the sources that provide them.
 
-Times are exact fractions of seconds, relative to the start of the container.
+Times are exact, and relative to the start of the container.
 """
 
 from __future__ import annotations
@@ -8,8 +8,9 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, fields
 from fractions import Fraction
+from functools import cached_property
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
@@ -22,6 +23,7 @@ from ..model_info.model_facts import NO_FACTS, ModelFacts
 from .identification.identity import Identity
 from .losses import Loss, LossWarning, LostRange, describe_lost_ranges, merge_lost_ranges
 from .timeline.segments import Segment
+from .timeline.tick_ranges import Ticks, ticks_to_seconds
 from .timeline.timestamps import FrameTimes
 
 if TYPE_CHECKING:
@@ -77,9 +79,31 @@ class DecodedFrame(NamedTuple):
     pixel_aspect: Fraction = Fraction(1)  # the width of a pixel divided by its height, before rotation
 
 
-@dataclass(frozen=True)
-class LazyFrame:
-    """A decoded frame that is converted to RGB, uint8 (H, W, 3), when called. `Frame` describes the fields."""
+class FramePixels(Protocol):
+    """The pixels of a frame, which are converted on demand. `Frame` describes the members."""
+
+    @property
+    def to_rgb(self) -> Callable[[], RGB]: ...
+    @property
+    def planes(self) -> Callable[[], YuvPlanes | None]: ...
+    @property
+    def decoded(self) -> Callable[[], DecodedFrame | None]: ...
+    @property
+    def is_transposed(self) -> bool: ...
+    @property
+    def is_tone_mapped(self) -> bool: ...
+    @property
+    def shape(self) -> tuple[int, int] | None: ...
+    @property
+    def region(self) -> Callable[[slice, slice], RGB] | None: ...
+    @property
+    def draft(self) -> Callable[[tuple[int, int]], FramePixels | None] | None: ...
+    @property
+    def with_fields(self) -> Callable[[], FramePixels] | None: ...
+
+
+class LazyFrame(NamedTuple):
+    """`FramePixels` from functions, for an image or a frame that is derived from another frame."""
 
     to_rgb: Callable[[], RGB]
     # Returns None if converting the planes outside of FFmpeg would give different RGB values.
@@ -89,20 +113,17 @@ class LazyFrame:
     is_tone_mapped: bool = False
     shape: tuple[int, int] | None = None  # None if only the conversion reveals it
     region: Callable[[slice, slice], RGB] | None = None  # None if a region costs as much as the whole frame
-    draft: Callable[[tuple[int, int]], LazyFrame | None] | None = None
-    with_fields: Callable[[], LazyFrame] | None = None  # None unless the frame is deinterlaced
-
-    def __call__(self) -> RGB:
-        return self.to_rgb()
+    draft: Callable[[tuple[int, int]], FramePixels | None] | None = None
+    with_fields: Callable[[], FramePixels] | None = None  # None unless the frame is deinterlaced
 
 
 class Frame:
     """A video frame and its presentation time.
 
     Attributes:
-        seconds: When the frame appears.
-        end_seconds: When the frame disappears.
-        source_seconds: The frame's original time in the source, which `retimed` preserves.
+        start: When the frame appears, in ticks.
+        end: When the frame disappears, in ticks.
+        timescale: Ticks per second. By default, the times are in seconds.
         rgb: uint8 (H, W, 3). Converted on first use, in the calling thread, so unused frames cost nothing.
         size: Stored height and width, for memory estimates. None if unknown, and for skipped frames.
         is_damaged: Whether the decoder marked the frame as corrupt, as after packet loss.
@@ -120,22 +141,37 @@ class Frame:
 
     def __init__(
         self,
-        seconds: Fraction,
-        end_seconds: Fraction,
-        to_rgb: Callable[[], RGB],
+        start: Ticks,
+        end: Ticks,
+        pixels: FramePixels | Callable[[], RGB],
         size: tuple[int, int] | None = None,
         *,
+        timescale: int = 1,
         is_damaged: bool = False,
         is_keyframe: bool = True,
     ) -> None:
-        self.seconds = self.source_seconds = seconds
-        self.end_seconds = end_seconds
+        self.start = start
+        self.end = end
+        self.timescale = timescale
         self.size = size
         self.is_damaged = is_damaged
         self.is_keyframe = is_keyframe
-        self._pixels = to_rgb if isinstance(to_rgb, LazyFrame) else LazyFrame(to_rgb)
+        self._pixels: FramePixels = LazyFrame(pixels) if callable(pixels) else pixels
         self._rgb: RGB | None = None
         self._lock = threading.Lock()
+
+    @cached_property
+    def seconds(self) -> Fraction:
+        return ticks_to_seconds(self.start, self.timescale)
+
+    @cached_property
+    def end_seconds(self) -> Fraction:
+        return ticks_to_seconds(self.end, self.timescale)
+
+    @cached_property
+    def source_seconds(self) -> Fraction:
+        """The frame's original time in the source, which `retimed` preserves."""
+        return self.seconds
 
     @property
     def rgb(self) -> RGB:
@@ -182,7 +218,7 @@ class Frame:
         pixels = None if self._pixels.draft is None else self._pixels.draft(shape)
         if pixels is None:
             return self
-        draft = Frame(self.seconds, self.end_seconds, pixels, self.size)
+        draft = Frame(self.start, self.end, pixels, self.size, timescale=self.timescale)
         draft._lock = self._lock  # both convert the same decoded frame
         return draft
 
@@ -190,7 +226,7 @@ class Frame:
         """Return this frame as it was before deinterlacing."""
         if self._pixels.with_fields is None:
             return self
-        return Frame(self.seconds, self.end_seconds, self._pixels.with_fields(), self.size)
+        return Frame(self.start, self.end, self._pixels.with_fields(), self.size, timescale=self.timescale)
 
     def planes(self) -> YuvPlanes | None:
         """Return the YUV planes, or None if only `rgb` is available. Reading `rgb` first does not change the result."""
@@ -202,12 +238,21 @@ class Frame:
         with self._lock:
             return self._pixels.decoded()
 
-    def retimed(self, seconds: Fraction, end_seconds: Fraction) -> Frame:
+    def retimed(self, start: Ticks, end: Ticks, timescale: int = 1) -> Frame:
         """Return a copy of this frame with new start and end times. Both frames share one RGB conversion."""
-        pixels = replace(
-            self._pixels, to_rgb=lambda: self.rgb, planes=self.planes, decoded=self.decoded, region=self.region
+        pixels = self._pixels
+        shared = LazyFrame(
+            to_rgb=lambda: self.rgb,
+            planes=self.planes,
+            decoded=self.decoded,
+            is_transposed=pixels.is_transposed,
+            is_tone_mapped=pixels.is_tone_mapped,
+            shape=pixels.shape,
+            region=self.region,
+            draft=pixels.draft,
+            with_fields=pixels.with_fields,
         )
-        frame = Frame(seconds, end_seconds, pixels, self.size, is_keyframe=self.is_keyframe)
+        frame = Frame(start, end, shared, self.size, timescale=timescale, is_keyframe=self.is_keyframe)
         frame.source_seconds = self.source_seconds
         return frame
 

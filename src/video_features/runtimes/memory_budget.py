@@ -1,49 +1,44 @@
 """Limits the host memory held between pipeline stages: frames, preprocessed items and encodings.
 
-The decoding thread waits until its next frame fits, and flushes incomplete batches if the limit is exceeded. Ordinary
-videos never reach the limit; it matters for images of many megapixels.
+A reader's `Backlog` waits until its next frames fit. Ordinary videos never reach the limit; it matters for images of
+many megapixels.
 """
 
 from __future__ import annotations
 
-import gc
 import logging
 import os
 import sys
 import threading
 from contextlib import suppress
 from pathlib import Path
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 
 from .._utils.logs import log_and_ignore
 from .._utils.process import available_cpus, iter_cgroup_folders, on_fork
-from .._utils.signals import POLL_SECONDS, raise_if_stopped
 from ..settings import RunSettings
-from .timing import timed
 
 log = logging.getLogger(__name__)
 
 # The default limit is a quarter of the RAM, which leaves the rest to the models and to other programs.
 DEFAULT_MEMORY_DIVISOR = 4
 DEFAULT_CPUS_PER_WORKER = 4.0  # with engine=ray, without a GPU
-COLLECT_AFTER_WAITS = 20  # collect garbage after this many polls (2 s) in which no memory was released
 FALLBACK_BYTES = 8 * 10**9  # if the system does not report its memory
 
 
 class MemoryReservation:
     """Bytes that count against the budget until `release`, or until this object is garbage-collected."""
 
-    def __init__(self, freed: SimpleQueue[MemoryReservation], size: int, *, is_frame: bool) -> None:
-        self.size = size
-        self.is_frame = is_frame
-        self._freed: SimpleQueue[MemoryReservation] | None = freed
+    def __init__(self, freed: SimpleQueue[int], size: int) -> None:
+        self._size = size
+        self._freed: SimpleQueue[int] | None = freed
 
     def release(self) -> None:
         freed = self._freed
         if freed is not None:
             self._freed = None
             # Use a queue instead of the budget's lock, because `__del__` may run while this thread holds that lock.
-            freed.put(self)
+            freed.put(self._size)
 
     def __del__(self) -> None:
         self.release()
@@ -55,66 +50,21 @@ class MemoryBudget:
     def __init__(self, limit: int) -> None:
         self.limit = limit
         self._lock = threading.Lock()
-        self._freed: SimpleQueue[MemoryReservation] = SimpleQueue()
-        self._frame_bytes = 0  # frames that are not preprocessed yet
-        self._other_bytes = 0
+        self._freed: SimpleQueue[int] = SimpleQueue()
+        self._used_bytes = 0
 
-    @property
-    def is_exceeded(self) -> bool:
+    def has_room(self, size: int = 0) -> bool:
+        """Return whether `size` more bytes stay within the limit."""
         with self._lock:
-            self._count_freed()
-            return self._frame_bytes + self._other_bytes > self.limit
+            while not self._freed.empty():
+                self._used_bytes -= self._freed.get()
+            return self._used_bytes + size <= self.limit
 
     def reserve(self, size: int) -> MemoryReservation:
         """Count bytes that are already in use."""
         with self._lock:
-            self._other_bytes += size
-        return MemoryReservation(self._freed, size, is_frame=False)
-
-    def reserve_frames(self, size: int) -> MemoryReservation:
-        """Count the bytes of frames that are about to be preprocessed, waiting until they fit.
-
-        If no other frames are awaiting preprocessing, the frames are accepted even beyond the limit. Waiting could then
-        deadlock, because the memory may be held by a batch that needs these frames before it can run.
-        """
-        if not self._try_reserve_frames(size):
-            with timed("waiting for memory"):
-                self._wait_and_reserve_frames(size)
-        return MemoryReservation(self._freed, size, is_frame=True)
-
-    def _wait_and_reserve_frames(self, size: int) -> None:
-        """Block until `size` bytes of frames fit into the memory budget, and reserve them."""
-        num_timeouts = 0
-        while not self._try_reserve_frames(size):
-            raise_if_stopped()
-            try:
-                freed = self._freed.get(timeout=POLL_SECONDS)
-            except Empty:
-                num_timeouts += 1
-                if num_timeouts % COLLECT_AFTER_WAITS == 0:
-                    gc.collect()  # a previous video's error and its frames may form a reference cycle
-                continue
-            with self._lock:
-                self._subtract(freed)
-
-    def _try_reserve_frames(self, size: int) -> bool:
-        with self._lock:
-            self._count_freed()
-            if self._frame_bytes and self._frame_bytes + self._other_bytes + size > self.limit:
-                return False
-            self._frame_bytes += size
-            return True
-
-    def _count_freed(self) -> None:
-        with suppress(Empty):
-            while True:
-                self._subtract(self._freed.get(timeout=0))
-
-    def _subtract(self, freed: MemoryReservation) -> None:
-        if freed.is_frame:
-            self._frame_bytes -= freed.size
-        else:
-            self._other_bytes -= freed.size
+            self._used_bytes += size
+        return MemoryReservation(self._freed, size)
 
 
 _budget: MemoryBudget | None = None

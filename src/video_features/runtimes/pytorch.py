@@ -351,7 +351,7 @@ def stack_on_device(device: torch.device, arrays: Sequence[Any], *, uses_copy_st
         copy stream       ▏batch 2   ▏batch 3
         compute stream    ▏batch 1   ▏batch 2   ▏batch 3
     """
-    if any(isinstance(array, Tensor) for array in arrays):
+    if any(issubclass(kind, Tensor) for kind in set(map(type, arrays))):
         return torch.stack([torch.as_tensor(array, device=device) for array in arrays])
     if device.type != "cuda" or not uses_copy_stream:
         return torch.from_numpy(np.require(stack_arrays(arrays), requirements=["C", "W"])).to(device)

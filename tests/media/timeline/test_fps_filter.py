@@ -9,6 +9,7 @@ import av
 import pytest
 
 from support.media.media_files import gray_frames, write_video
+from video_features.extraction.chunks import pack_frames
 from video_features.media import iter_frames, open_source
 from video_features.media.timeline.frame_rates import ConstantRate, as_fraction
 
@@ -59,11 +60,8 @@ def by_libavfilter(path: Path, fps: float) -> list[tuple[int, int]]:
 def by_constant_rate(path: Path, fps: float) -> list[tuple[int, int]]:
     rate = ConstantRate(as_fraction(fps))
     with open_source(path) as source:
-        return [
-            (tick, k)
-            for k, frame in enumerate(iter_frames(source))
-            for tick in rate.take_ticks(frame.seconds, frame.end_seconds)
-        ]
+        firsts, stops = rate.take_ticks(pack_frames(list(iter_frames(source))).times)
+    return [(tick, k) for k in range(len(firsts)) for tick in range(firsts[k], stops[k])]
 
 
 @pytest.mark.sample(quick=8, ci=8)

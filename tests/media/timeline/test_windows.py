@@ -9,19 +9,15 @@ import pytest
 
 from video_features.errors import MediaError
 from video_features.media.timeline.frame_rates import ConstantRate, as_fraction, rate_for_total, round_half_away
+from video_features.media.timeline.tick_ranges import TickRanges
 from video_features.media.timeline.timestamps import AudioAligner
 from video_features.media.timeline.windows import AudioWindow, Window
 
 
 def selected(starts: list[Fraction], end: Fraction, fps: Fraction) -> list[tuple[int, int]]:
     """Return (tick, frame) for frames that start at the given seconds."""
-    rate = ConstantRate(fps)
-    ends = [*starts[1:], end]
-    return [
-        (tick, k)
-        for k, (start, stop) in enumerate(zip(starts, ends, strict=True))
-        for tick in rate.take_ticks(start, stop)
-    ]
+    firsts, stops = ConstantRate(fps).take_ticks(TickRanges.from_ticks(starts, [*starts[1:], end]))
+    return [(tick, k) for k in range(len(starts)) for tick in range(firsts[k], stops[k])]
 
 
 def test_half_the_rate_takes_the_frame_whose_rounded_time_came_last() -> None:

@@ -1,222 +1,111 @@
-"""The background work of a stream: preprocesses chunks of items, and runs the model on batches of their windows."""
+"""Groups windows into batches, also across videos, and runs the model on them in the background."""
 
 from __future__ import annotations
 
 import threading
 import time
-from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from concurrent.futures import Future, wait
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future
 from contextlib import contextmanager
-from dataclasses import dataclass
-from fractions import Fraction
+from dataclasses import dataclass, replace
 from functools import partial
-from itertools import groupby
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 
 from ..._utils.capture_lock import gpu_work
-from ..._utils.signals import POLL_SECONDS, raise_if_stopped
 from ...errors import MediaError
-from ...media import Frame
-from ...messages import Hint, Message, either
-from ...runtimes.base import Array, retained_bytes
+from ...messages import AnyHint
+from ...runtimes.base import Array
 from ...runtimes.conversion_status import report_pass_advanced
 from ...runtimes.gpu_allocator import retry_with_spilling
-from ...runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
 from ...runtimes.model_runner import ModelRunner, concatenate_outputs
 from ...runtimes.thread_pools import get_thread_pools
-from ...runtimes.timing import timed
+from ..chunks import Chunk
 from ..predictions.class_scores import ClassScores
 from ..predictions.zero_shot import ZeroShotHead
-from ..sampling.adaptive_audio_sampler import AdaptiveExcerpt
-from ..sampling.audiovisual_sampler import FrameWithAudio
-from ..sampling.base import AudioExcerpt
 from ..stream import Stream
-from ..time_steps import EmbeddingSpan, TimedEmbedding
-from .model_host import ModelHost
+from ..time_steps import NO_ANNOTATION, EmbeddingChunk, EmbeddingSpan, pack_embeddings
+from .backlog import WAITING_FOR_MODEL, Backlog, Stage
+from .preprocessing_task import ItemSize, PreprocessingTask
 
-InputItem = Frame | AudioExcerpt | TimedEmbedding
+ItemRef = tuple[PreprocessingTask, int]  # an item that is being preprocessed, and its position in the task
 Forward = Callable[[Sequence[Any], int], tuple[Array, Array | None]]  # see `ModelRunner.__call__`
 
-# The peak memory per pixel while a frame is preprocessed: 1.5 to 3 bytes for the decoded frame, 3 for its RGB copy, and
-# up to 12 for floats or 4 for a PIL image.
-BYTES_PER_PIXEL = 16
 SLOW_BATCH_SECONDS = 0.2  # the reader may wait for many such batches in a row, which must not look like a hang
 
 
-class ItemSize(NamedTuple):
-    shape: tuple[int, ...]
-    nbytes: int
+@dataclass(frozen=True, eq=False)
+class PendingWindows:
+    """Consecutive windows of one video, whose embeddings are yet to be computed.
 
-
-class PreprocessingChunk:
-    """Consecutive items of one video, preprocessed by one thread.
-
-    One task per item would be slower: threads would switch more often, and lose their data from the CPU cache.
+    Attributes:
+        chunk: The items of each window, with the window's time range and padding.
+        first_item: The size of the video's first item. It identifies the video, and fixes the shape of all later items.
+        allows_any_shape: Set for audio that is cut into time steps, whose pieces may differ in length. There is then
+            only one window.
+        list_steps: With `Stream.steps`, a function for each window. Given the number of steps, it returns their spans.
+        size_hint: How to give all frames one size.
     """
 
-    def __init__(self, stream: Stream, items: Sequence[InputItem], host: ModelHost | None = None) -> None:
-        self._stream = stream
-        self._host = host
-        # Reserves memory for the results, until the chunk is garbage collected.
-        self._reservations: list[MemoryReservation] = []
-        reservation = get_memory_budget().reserve_frames(estimate_frame_bytes(items))
-        self.preprocessed = get_thread_pools().preprocessing.submit(self._preprocess, deque(items), reservation)
-        self._encoded: dict[int, tuple[Future[list[Any]], int]] = {}  # {position: (encodings, index into them)}
-
-    def measure_first_item(self) -> Future[ItemSize]:
-        """Return the size of the first preprocessed item. Unlike `preprocessed`, it keeps no item in memory."""
-        size: Future[ItemSize] = Future()
-
-        def measure(preprocessed: Future[Sequence[Any]]) -> None:
-            try:
-                item = preprocessed.result()[0]
-                size.set_result(ItemSize(tuple(item.shape), item.nbytes))
-            except BaseException as error:  # an error in a callback is only logged, so the reader would wait forever
-                size.set_exception(error)
-
-        self.preprocessed.add_done_callback(measure)
-        return size
-
-    def encode(self, positions: Iterable[int], batch_size: int) -> None:
-        """Start the model's `encode` on the items at these positions, skipping items that are already encoded."""
-        new = [position for position in positions if position not in self._encoded]
-        if new:
-            encodings = get_thread_pools().inference.submit(self._encode, new, batch_size)
-            self._encoded |= {position: (encodings, index) for index, position in enumerate(new)}
-
-    def value(self, position: int) -> Any:
-        """Wait for an item, and return its encoding if there is one, or else the preprocessed item."""
-        if position not in self._encoded:
-            return self.preprocessed.result()[position]
-        encodings, index = self._encoded[position]
-        return encodings.result()[index]
-
-    def _preprocess(self, items: deque[InputItem], reservation: MemoryReservation) -> Sequence[Any]:
-        """Preprocess the items and empty `items`.
-
-        `reservation` is the items' share of the memory budget. It is released, and memory is reserved for the results.
-        """
-        device_transform = None if self._host is None else self._host.device_transform
-        try:
-            with gpu_work(), timed("preprocessing"):
-                if device_transform is not None:
-                    results: list[Any] = device_transform(items)  # type: ignore[arg-type]  # they are frames
-                else:  # free each frame as soon as it is preprocessed
-                    results = [np.asarray(_preprocess_item(self._stream, items.popleft())) for _ in range(len(items))]
-        finally:
-            items.clear()
-            reservation.release()
-        self._reservations.append(get_memory_budget().reserve(sum(map(retained_bytes, results))))
-        return results
-
-    def _encode(self, positions: Sequence[int], batch_size: int) -> list[Any]:
-        """Run the model's `encode` on the items at these positions, in batches of one shape.
-
-        The items are this chunk's preprocessed inputs. The encodings count toward the memory budget.
-        """
-        assert self._host is not None
-        results: list[Any] = []
-        preprocessed = self.preprocessed.result()
-        selected = [preprocessed[position] for position in positions]
-        for shape, same_shape in groupby(selected, key=lambda array: array.shape):
-            arrays = list(same_shape)
-            runner = self._host.runner.select_for(shape)
-            for start in range(0, len(arrays), batch_size):
-                encodings, num_bytes = runner.encode(arrays[start : start + batch_size], batch_size)
-                self._reservations.append(get_memory_budget().reserve(num_bytes))
-                results += encodings
-        return results
-
-
-def _preprocess_item(stream: Stream, item: InputItem) -> Array:
-    if isinstance(item, TimedEmbedding):
-        return stream.preprocess(item.value)
-    if isinstance(item, FrameWithAudio):
-        return stream.preprocess((item.rgb, item.samples))
-    if isinstance(item, Frame):
-        return stream.preprocess_frame(item)
-    return stream.preprocess(item.samples)
-
-
-def estimate_frame_bytes(items: Sequence[InputItem]) -> int:
-    """Return the peak memory of the frames among the items. Raises MediaError if a single frame exceeds the limit."""
-    limit = get_memory_budget().limit
-    total = 0
-    for item in items:
-        if not isinstance(item, Frame) or item.size is None:
-            continue
-        height, width = item.size
-        needed = height * width * BYTES_PER_PIXEL
-        if needed > limit:
-            cause = Message(
-                "a frame of {} × {} pixels needs {}, more than the {memory_limit} of {}",
-                width,
-                height,
-                format_gigabytes(needed),
-                format_gigabytes(limit),
-            )
-            raise MediaError(cause, hints=[either(Hint("raise {memory_limit}"), "downscale the video")])
-        total += needed
-    return total
-
-
-class ItemRef(NamedTuple):
-    """A reference to one item of a preprocessing chunk."""
-
-    span: EmbeddingSpan
-    chunk: PreprocessingChunk
-    position: int
-    excerpt: AdaptiveExcerpt | None = None  # kept for `Stream.generate_embeddings`
-    source_seconds: Fraction | None = None  # of a frame; its repeats have the same value
-
-
-@dataclass(frozen=True, eq=False)
-class PendingWindow:
-    """A window whose embedding is yet to be computed."""
-
-    items: Sequence[ItemRef]
-    padding: int  # the number of padding items at the end of the window
-    # The size of the video's first item. It identifies the video, and fixes the shape of all later items.
+    chunk: Chunk[list[ItemRef]]
     first_item: Future[ItemSize]
-    # Set for audio that is cut into time steps, because these pieces may differ in length.
     allows_any_shape: bool = False
+    list_steps: Sequence[Callable[[int], tuple[EmbeddingSpan, ...]]] = ()
+    size_hint: AnyHint = "split the video there or re-encode it"
+
+    def __len__(self) -> int:
+        return len(self.chunk.items)
+
+    def __getitem__(self, rows: slice) -> PendingWindows:
+        return replace(self, chunk=self.chunk[rows], list_steps=self.list_steps[rows])
 
     def check_shape(self, model: str) -> tuple[int, ...]:
         """Wait for preprocessing and return the items' shape. Raises MediaError if it changes within the video."""
         expected = self.first_item.result().shape
-        for item in self.items:
-            actual = item.chunk.preprocessed.result()[item.position].shape
-            if self.allows_any_shape:
-                expected = actual
-            if actual != expected:
-                before, after = (" × ".join(map(str, shape)) for shape in (expected, actual))
-                raise MediaError(
-                    f"the frame size changes at {float(item.span.seconds):.2f} s, and {model} needs one size "
-                    f"(preprocessed to {before} before, {after} after); split the video there or re-encode it"
-                )
+        preprocessed = self._wait_for_tasks()
+        for window in self.chunk.items:
+            for task, position in window:
+                actual = preprocessed[task][position].shape
+                if self.allows_any_shape:
+                    expected = actual
+                if actual != expected:
+                    before, after = (" × ".join(map(str, shape)) for shape in (expected, actual))
+                    raise MediaError(
+                        f"the frame size changes at {float(task.times.get_start(position)):.2f} s, and {model} needs "
+                        f"one size (preprocessed to {before} before, {after} after)",
+                        hints=[self.size_hint],
+                    )
         return expected
 
-    def to_embedding(self, stream: Stream, value: Array, scores: ClassScores | None) -> TimedEmbedding:
-        """Attach the window's time range, padding and predicted classes to the model's output."""
-        spans = [item.span for item in self.items]
-        padding = self.padding + sum(span.padding for span in spans)
-        steps = () if stream.steps is None else stream.steps.spans(spans, self.padding, len(value))
-        span = EmbeddingSpan(spans[0].seconds, spans[-1].end_seconds, padding).with_scores(scores)
-        return TimedEmbedding(span, value, steps)
+    def list_inputs(self, stream: Stream) -> list[list[Any]]:
+        """Return the preprocessed items of each window, or their encodings."""
+        if stream.encodes:
+            return [[task.get_encoding(position) for task, position in window] for window in self.chunk.items]
+        preprocessed = self._wait_for_tasks()
+        return [[preprocessed[task][position] for task, position in window] for window in self.chunk.items]
+
+    def to_embeddings(self, values: Array, scores: Sequence[ClassScores] | None) -> EmbeddingChunk:
+        """Attach the windows' time ranges, padding and predicted classes to the model's outputs."""
+        annotations = [NO_ANNOTATION] * len(self) if scores is None else list(map(NO_ANNOTATION.with_scores, scores))
+        steps = [list_steps(values.shape[1]) for list_steps in self.list_steps] or [()] * len(self)
+        return EmbeddingChunk(values, self.chunk.times, self.chunk.padding, annotations, steps)  # type: ignore[arg-type]
+
+    def _wait_for_tasks(self) -> dict[PreprocessingTask, Sequence[Any]]:
+        tasks = {task: None for window in self.chunk.items for task, _ in window}
+        return {task: task.preprocessed.result() for task in tasks}
 
 
-WindowResults = dict[PendingWindow, TimedEmbedding | Exception]
+PartResults = dict[PendingWindows, EmbeddingChunk | Exception]
 
 
 class Batch:
-    """Windows that share a forward pass."""
+    """Windows that share a forward pass. They come in parts, each from one video."""
 
     def __init__(self, stream: Stream, model: ModelRunner, size: int) -> None:
-        self.windows: list[PendingWindow | None] = []  # None replaces a canceled or computed window
-        self.results: Future[list[TimedEmbedding | Exception | None]] = Future()  # one per window
+        self.parts: list[PendingWindows | None] = []  # None replaces a canceled or computed part
+        self.num_windows = 0
+        self.results: Future[list[EmbeddingChunk | Exception | None]] = Future()  # one per part
         self._stream = stream
         self.model = model
         self._size = size
@@ -224,54 +113,53 @@ class Batch:
     def submit(self) -> None:
         """Run the batch in the background. All tasks that the batch waits for are submitted first."""
         if self._stream.encodes:
-            positions: dict[PreprocessingChunk, dict[int, None]] = {}  # ordered sets
-            for window in self._list_uncanceled():
-                for item in window.items:
-                    positions.setdefault(item.chunk, {})[item.position] = None
-            for chunk, needed in positions.items():
-                chunk.encode(needed, self._size)
+            positions: dict[PreprocessingTask, dict[int, None]] = {}  # ordered sets
+            for window in [window for part in self._list_uncanceled() for window in part.chunk.items]:
+                for task, position in window:
+                    positions.setdefault(task, {})[position] = None
+            for task, needed in positions.items():
+                task.encode(needed, self._size)
         get_thread_pools().inference.submit(self._run)
 
-    def _list_uncanceled(self) -> list[PendingWindow]:
-        return [window for window in self.windows if window is not None]
+    def _list_uncanceled(self) -> list[PendingWindows]:
+        return [part for part in self.parts if part is not None]
 
     def _run(self) -> None:
         started_at = time.monotonic()
         try:
             results = self._compute()
-            self.windows = [None] * len(results)  # frees the inputs, since a video may wait long for its last batch
+            self.parts = [None] * len(results)  # frees the inputs, since a video may wait long for its last batch
             self.results.set_result(results)
         except BaseException as error:  # such as `sys.exit()` in a model: the caller must not wait forever
             self.results.set_exception(error)
         if time.monotonic() - started_at > SLOW_BATCH_SECONDS:
             report_pass_advanced()
 
-    def _compute(self) -> list[TimedEmbedding | Exception | None]:
-        """Compute the windows, grouped by shape, and return each window's embedding or error."""
-        results: WindowResults = {}
-        by_shape: dict[tuple[int, ...], list[PendingWindow]] = {}
-        for window in self._list_uncanceled():
+    def _compute(self) -> list[EmbeddingChunk | Exception | None]:
+        """Compute the parts, grouped by shape, and return each part's embeddings or error."""
+        results: PartResults = {}
+        by_shape: dict[tuple[int, ...], list[PendingWindows]] = {}
+        for part in self._list_uncanceled():
             try:
-                by_shape.setdefault(window.check_shape(self._stream.model), []).append(window)
-            except Exception as error:  # fails this window only, not the rest of the batch
-                results[window] = error
-        for shape, windows in by_shape.items():
-            results |= self._compute_group(shape, windows)
-        return [results.get(window) if window else None for window in self.windows]
+                by_shape.setdefault(part.check_shape(self._stream.model), []).append(part)
+            except Exception as error:  # fails this part only, not the rest of the batch
+                results[part] = error
+        for shape, parts in by_shape.items():
+            results |= self._compute_group(shape, parts)
+        return [None if part is None else results.get(part) for part in self.parts]
 
-    def _compute_group(self, shape: tuple[int, ...], windows: Sequence[PendingWindow]) -> WindowResults:
-        """Return the embedding or the error of each window. The items of all windows have the same shape."""
+    def _compute_group(self, shape: tuple[int, ...], parts: Sequence[PendingWindows]) -> PartResults:
+        """Return the embeddings or the error of each part. All their items have the same shape."""
         try:
-            embeddings = compute_embeddings(self._stream, self.model, self._size, shape, windows)
-            return dict(zip(windows, embeddings, strict=True))
+            embeddings = compute_embeddings(self._stream, self.model, self._size, shape, parts)
+            return dict(zip(parts, embeddings, strict=True))
         except Exception as error:
-            # All windows of a video share one `first_item`, so it identifies the video.
-            videos = dict.fromkeys(window.first_item for window in windows)
+            videos = dict.fromkeys(part.first_item for part in parts)
             if len(videos) == 1:
-                return dict.fromkeys(windows, error)
-        results: WindowResults = {}
+                return dict.fromkeys(parts, error)
+        results: PartResults = {}
         for video in videos:  # retry separately, so that one video cannot fail the others in its batch
-            results |= self._compute_group(shape, [window for window in windows if window.first_item is video])
+            results |= self._compute_group(shape, [part for part in parts if part.first_item is video])
         return results
 
 
@@ -287,42 +175,50 @@ class WindowCounter:
     def computed_share(self) -> float:
         return self._num_computed / max(1, self._num_submitted)
 
-    def add(self, batch: Batch) -> None:
-        """Count one window of this batch."""
-        self._num_submitted += 1
-        batch.results.add_done_callback(self._count_computed)
+    def add(self, batch: Batch, count: int) -> None:
+        """Count `count` windows of this batch."""
+        self._num_submitted += count
+        batch.results.add_done_callback(lambda _: self._count_computed(count))
 
-    def _count_computed(self, results: object) -> None:
+    def _count_computed(self, count: int) -> None:
         with self._lock:
-            self._num_computed += 1
+            self._num_computed += count
 
 
 class Batcher:
-    """Groups each stream's windows into batches. With `across_videos`, a batch may mix several videos."""
+    """Groups each stream's windows into batches. With `across_videos`, a batch may mix several videos.
+
+    Attributes:
+        backlog: The started batches, and the preprocessing tasks of the same reader.
+    """
 
     def __init__(self, *, across_videos: bool = False) -> None:
         self.across_videos = across_videos
+        self.backlog = Backlog()
         self._open: dict[int, Batch] = {}  # by id(stream): a plug-in's subclass may be unhashable
-        self._started: deque[Batch] = deque()  # of all videos, full or not, from the oldest unfinished batch on
         self._max_started: dict[ModelRunner, int] = {}
 
     def add(
-        self, stream: Stream, model: ModelRunner, size: int, windows: Iterable[PendingWindow], max_started: int
-    ) -> list[tuple[Batch, int]]:
-        """Add windows to batches, and return (batch, index in the batch) for each. Full batches start at once.
+        self, stream: Stream, model: ModelRunner, size: int, windows: PendingWindows, max_started: int
+    ) -> list[tuple[Batch, int, int]]:
+        """Deal windows into batches, and return (batch, index of the part, windows) for each. Full batches start.
 
-        With `max_started` unfinished batches, the model has enough work, and `wait_for_room` waits.
+        With `max_started` unfinished batches, the model has enough work.
         """
         self._max_started[model] = max_started
         slots = []
-        for window in windows:
+        first = 0
+        while first < len(windows):
             if id(stream) not in self._open:
                 self._open[id(stream)] = Batch(stream, model, size)
             batch = self._open[id(stream)]
-            slots.append((batch, len(batch.windows)))
-            batch.windows.append(window)
-            # The batch may exceed `size` if the batch size was just reduced to fit in memory.
-            if len(batch.windows) >= size:
+            # The batch may already exceed `size`, if that was just reduced to fit in memory.
+            count = min(len(windows) - first, max(1, size - batch.num_windows))
+            slots.append((batch, len(batch.parts), count))
+            batch.parts.append(windows if count == len(windows) else windows[first : first + count])
+            batch.num_windows += count
+            first += count
+            if batch.num_windows >= size:
                 self.flush(stream)
         return slots
 
@@ -335,73 +231,63 @@ class Batcher:
         for key in list(self._open):
             self._start(self._open.pop(key))
 
-    def wait_for_room(self, on_wait: Callable[[], object] = lambda: None) -> None:
-        """Before a further video or segment is read, wait until no model is too far behind.
-
-        Only started batches are awaited, and they need no further input, so this cannot deadlock.
-        """
-        while self.is_behind():
-            with timed("waiting for the model"):
-                wait([self._started[0].results], POLL_SECONDS)
-            raise_if_stopped()
-            on_wait()
-
-    def wait_until_idle(self) -> None:
-        """Wait for all started batches. A pass that is running cannot be canceled."""
-        self._forget_finished()
-        while self._started:
-            wait([self._started[0].results], POLL_SECONDS)
-            raise_if_stopped()
-            self._forget_finished()
-
-    def is_behind(self) -> bool:
-        self._forget_finished()
-        counts = Counter(batch.model for batch in self._started)
-        return any(count >= self._max_started[model] for model, count in counts.items())
-
     def _start(self, batch: Batch) -> None:
-        self._forget_finished()
-        self._started.append(batch)
+        self.backlog.add(Stage(batch.model, WAITING_FOR_MODEL), batch.results, capacity=self._max_started[batch.model])
         batch.submit()
-
-    def _forget_finished(self) -> None:
-        while self._started and self._started[0].results.done():
-            self._started.popleft()
 
 
 def compute_embeddings(
-    stream: Stream, model: ModelRunner, size: int, shape: tuple[int, ...], windows: Sequence[PendingWindow]
-) -> list[TimedEmbedding]:
+    stream: Stream, model: ModelRunner, size: int, shape: tuple[int, ...], parts: Sequence[PendingWindows]
+) -> list[EmbeddingChunk]:
     """Run the model on windows whose items have one shape, in passes of at most `size` inputs."""
     if stream.is_autoregressive:
-        pairs = [(item.chunk.value(item.position), item.excerpt) for window in windows for item in window.items]
-        return model.generate(stream.generate_embeddings, pairs, size)
+        return _generate_embeddings(stream, model, size, parts)
     probe = stream.probe
     forward = partial(model.run_or_tile, shape)
     if probe is not None:
         forward = partial(probe.run_batch, model.select_for(shape), tuple(shape))
+    windows = [window for part in parts for window in part.list_inputs(stream)]
     features, logits = _run_passes(stream, forward, size, windows)
     with _hint_numpy_inputs(f"postprocess of {stream.key}"):
         values = np.asarray(stream.postprocess(features, shape))
     if stream.crops > 1:
         values = values.reshape(len(windows), stream.crops, *values.shape[1:])
+    if len(values) != len(windows):
+        raise ValueError(f"{stream.model} has returned {len(values)} embeddings for {len(windows)} inputs")
     scores = _score_classes(stream, model, logits, len(windows))
-    results = zip(windows, values, scores, strict=True)
-    return [window.to_embedding(stream, value, window_scores) for window, value, window_scores in results]
+    return [part.to_embeddings(values[rows], None if scores is None else scores[rows]) for part, rows in _locate(parts)]
+
+
+def _locate(parts: Sequence[PendingWindows]) -> Iterator[tuple[PendingWindows, slice]]:
+    """Yield each part with its rows in the batch."""
+    first = 0
+    for part in parts:
+        yield part, slice(first, first + len(part))
+        first += len(part)
+
+
+def _generate_embeddings(
+    stream: Stream, model: ModelRunner, size: int, parts: Sequence[PendingWindows]
+) -> list[EmbeddingChunk]:
+    items = [item for part in parts for window in part.chunk.items for item in window]
+    pairs = [(task.preprocessed.result()[position], task.excerpts[position]) for task, position in items]
+    (embeddings,) = pack_embeddings(model.generate(stream.generate_embeddings, pairs, size))
+    return [embeddings[rows] for _, rows in _locate(parts)]
 
 
 def _run_passes(
-    stream: Stream, forward: Forward, size: int, windows: Sequence[PendingWindow]
+    stream: Stream, forward: Forward, size: int, windows: Sequence[Sequence[Any]]
 ) -> tuple[Array, Array | None]:
     """Return the features and logits, (windows × crops, …). Each crop of a window is a separate model input."""
-    crops = []  # (the items of a window, the index of a crop)
-    for window in windows:
-        items = [item.chunk.value(item.position) for item in window.items]
-        crops += [(items, index) for index in range(stream.crops)]
+
+    def collate(crops: Sequence[tuple[Sequence[Any], int]]) -> list[Any]:
+        return [collate_crop(stream, items, index) for items, index in crops]
+
+    crops = [(items, index) for items in windows for index in range(stream.crops)]
     passes = []
     for start in range(0, len(crops), size):
         with gpu_work(), _hint_numpy_inputs(f"collate of {stream.key}"):
-            inputs = [retry_with_spilling(partial(collate_crop, stream, *crop)) for crop in crops[start : start + size]]
+            inputs = retry_with_spilling(partial(collate, crops[start : start + size]))
         passes.append(forward(inputs, size))
         del inputs  # free these clips before the next clips are built
     return concatenate_outputs(passes)
@@ -409,10 +295,10 @@ def _run_passes(
 
 def _score_classes(
     stream: Stream, model: ModelRunner, logits: Array | None, num_windows: int
-) -> Sequence[ClassScores | None]:
-    """Return each window's class scores, from the mean logits of its crops. Without predictions, all are None."""
+) -> list[ClassScores] | None:
+    """Return each window's class scores, from the mean logits of its crops. None without predictions."""
     if logits is None or stream.labels is None:
-        return [None] * num_windows
+        return None
     window_logits = logits
     if stream.crops > 1:
         window_logits = logits.reshape(num_windows, stream.crops, -1).mean(axis=1)

@@ -6,7 +6,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
+import numpy as np
+
 from ...media.timeline.windows import Window
+from ..chunks import Chunk
 from ..sampling.base import Sampler
 from ..stream import Stream
 
@@ -30,11 +33,13 @@ class WindowPlanner:
         self.num_offered = 0  # includes the items in gaps
         self.num_items = 0
 
-    def select_needed[T](self, items: Sequence[T]) -> list[T]:
+    def select_needed[T](self, items: Chunk[T]) -> Chunk[T]:
         """Take the next items of the video, and return the items that lie in a window."""
-        first = self.num_offered
+        indices = np.arange(self.num_offered, self.num_offered + len(items))
         self.num_offered += len(items)
-        return [item for index, item in enumerate(items, first) if self._requested.holds(index)]
+        if self._requested.step <= self._requested.size:
+            return items
+        return items[np.flatnonzero(self._requested.holds(indices))]
 
     def add(self, count: int) -> list[range]:
         """Register `count` new items, and return the windows that can now be computed."""
@@ -109,8 +114,8 @@ class ClipPlanner:
         self._next = next(clips, None)
         self.num_items = 0
 
-    def select_needed[T](self, items: Sequence[T]) -> list[T]:
-        return list(items)
+    def select_needed[T](self, items: Chunk[T]) -> Chunk[T]:
+        return items
 
     def add(self, count: int) -> list[Sequence[int]]:
         self.num_items += count

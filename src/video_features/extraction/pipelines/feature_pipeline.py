@@ -2,45 +2,36 @@
 
     frames or audio → sample → preprocess → window → batch → model → timestamped embeddings
 
-The decoding thread waits for the models only when too much work is in flight.
+All of these work on chunks. The decoding thread waits only when its `Backlog` is full.
 """
 
 from __future__ import annotations
 
-import math
-import time
 from collections import Counter
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 
-from ..._utils.garbage_collection import release_free_memory
 from ...errors import MediaError, attach_hint, failure_reason
-from ...media import AudioChunk, Frame, FramePredicate, MediaSource, Track
-from ...media.audio.audio_track import AudioFileTrack
-from ...media.audio.shared_pass import SharedPasses
-from ...messages import AnyHint, Hint, Setting
+from ...media import Frame, MediaSource
+from ...media.timeline.segments import MAX_SECONDS
 from ...outputs.buffers import Array, MemoryBuffer, OutputBuffer, QuantizingBuffer, Staging
 from ...outputs.provenance import Provenance
 from ...results import Features, LazyArrays, Prediction
 from ...runtimes.devices import is_allocation_failure
-from ...runtimes.timing import add_timing
 from ...settings import FeatureSettings
 from ...settings.feature_settings import get_segmentation_settings, has_preview
-from ..flow_notices import SMALLER_FRAMES_HINT, FlowNotices, has_side_size
-from ..sampling.audio_sampler import AudioSampler
-from ..sampling.audiovisual_sampler import AudioPairing, share_resamplers
+from ..chunks import Chunk
+from ..flow_notices import ONE_SIZE_HINT, SMALLER_FRAMES_HINT, FlowNotices, has_side_size
+from ..inference.stream_chain import Inference
+from ..sampling.audiovisual_sampler import AudioPairing
 from ..sampling.base import Sampler
-from ..sampling.continuous_sampler import ContinuousSampler
-from ..sampling.keyframe_sampler import build_keyframe_filter
-from ..sampling.shared_audio import read_with_shared_audio
-from ..sampling.visual_sampler import HOLD_HINT, build_frame_filter
-from ..segments.segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
-from ..segments.segmentation import MultiSegmentProcessor, Segmentation, build_segmented_frame_filter
+from ..sampling.visual_sampler import HOLD_HINT
+from ..segments.segment_processor import KeyedEmbeddings, Sample, SegmentProcessor, get_last_range
+from ..segments.segmentation import MultiSegmentProcessor, Segmentation
 from ..segments.temporal_pooling import SegmentPooler
 from ..stream import (
     Stream,
@@ -51,16 +42,14 @@ from ..stream import (
     list_outputs,
     suggest_total,
 )
-from ..time_steps import EmbeddingSpan, StepJoiner, TimedEmbedding
+from ..time_steps import Annotation, EmbeddingChunk, StepJoiner, pack_embeddings
 from .base import Pipeline, PositionCallback
+from .feeding import feed_pipelines
+from .finite_check import FiniteCheck
 from .input_notes import InputNotes
 from .result_builder import ResultBuilder
 
-REPORT_EVERY_SECONDS = 0.1
-# How often unused heap memory is returned to the system. Doing so takes milliseconds.
-RELEASE_EVERY_SECONDS = 10.0
 HEADER_TOLERANCE_SECONDS = 1  # a video may end this much later than its header declares
-MAX_REPORTED_EMBEDDINGS = 5
 
 
 class FeaturePipeline(Pipeline):
@@ -71,7 +60,8 @@ class FeaturePipeline(Pipeline):
 
     Attributes:
         is_done: No more samples are needed: the pipeline failed, or its time range has ended.
-        on_frame: Called with each decoded frame, before this pipeline processes it.
+        on_frames: Called with each chunk of decoded frames, before this pipeline processes it.
+        needed_until: The time up to which the next chunk of frames may reach. None for the end of the source.
     """
 
     def __init__(
@@ -91,7 +81,9 @@ class FeaturePipeline(Pipeline):
         self.segmentation = segmentation
         self.error: Exception | None = None
         self.is_done = False
-        self.on_frame: Callable[[Frame], object] | None = None
+        self.on_frames: Callable[[Chunk[Frame]], object] | None = None
+        # The first frame comes alone. A sampler may not know earlier what it needs, or what the track's rate is.
+        self.needed_until: Fraction | None = Fraction(-MAX_SECONDS)
         self._streams = streams
         self._get_host = inference.get_host
         self._item_shapes = inference.item_shapes
@@ -107,15 +99,16 @@ class FeaturePipeline(Pipeline):
         for stream in streams:
             if not _awaits_real_inputs(stream):  # otherwise, its first embedding determines the buffers
                 self._create_buffers(stream)
-        # The time range of each stored embedding, by stream key.
-        self._spans: dict[str, list[EmbeddingSpan]] = {stream.key: [] for stream in streams}
-        self._num_taken = 0  # the number of time steps that `take_finished` has removed from `_spans`
+        self._steps = {stream.key: StoredSteps() for stream in streams}
+        self._num_taken = 0  # the number of time steps that `take_finished` has removed from `_steps`
         self._checks = {stream.key: FiniteCheck(stream, provenance.settings) for stream in streams}
         self._has_side_size = has_side_size(streams[0], settings)
         if any(stream.is_frame_sized for stream in flatten_streams(streams)):
             can_count = segmentation is None and not getattr(source, "is_live", False)
             notices = FlowNotices(self._name, source.location, settings, self._get_host, sampler if can_count else None)
-            inference = replace(inference, on_window=notices.add_window)
+            inference = replace(inference, on_windows=notices.add_windows)
+        if self._has_side_size:
+            inference = replace(inference, size_hint=ONE_SIZE_HINT)
         on_frame = staging.show if has_preview(settings) else None
         self._processor = (
             SegmentProcessor(streams, sampler, inference, on_frame)
@@ -146,20 +139,22 @@ class FeaturePipeline(Pipeline):
     def read(self, on_progress: PositionCallback) -> None:
         feed_pipelines(self._source, [self], on_progress)
 
-    def push(self, sample: Frame | AudioChunk | MediaError) -> None:
-        """Add the next sample of a track, or the error that ended the track."""
+    def push(self, sample: Sample | MediaError) -> None:
+        """Add the next frames or audio of a track, or the error that ended the track."""
         try:
             if isinstance(sample, MediaError):
                 raise sample
-            if isinstance(sample, Frame) or not isinstance(self.sampler, AudioPairing):
-                self._last_end = sample.end_seconds
-            self._builder.note_sample(sample)
-            if isinstance(sample, Frame):
+            if isinstance(sample, Chunk) or not isinstance(self.sampler, AudioPairing):
+                _, self._last_end = get_last_range(sample)
+            if isinstance(sample, Chunk):
+                self._builder.note_frames(sample.items)
                 self._notes.add(sample)
-                if self.on_frame is not None:
-                    self.on_frame(sample)
+                if self.on_frames is not None:
+                    self.on_frames(sample)
             self._append(self._processor.push(sample))
             self.is_done = self._processor.is_done
+            if isinstance(sample, Chunk):
+                self.needed_until = self._processor.needed_until
         except Exception as error:
             self._fail(error)
 
@@ -181,7 +176,7 @@ class FeaturePipeline(Pipeline):
     @property
     def num_steps(self) -> int:
         """How many time steps all streams have finished."""
-        return min(map(len, self._spans.values()))
+        return min(map(len, self._steps.values()))
 
     @property
     def computed_share(self) -> float:
@@ -221,8 +216,8 @@ class FeaturePipeline(Pipeline):
                 self._describe_source()
             features = self._build_features(count)
             self._num_taken += count
-            for spans in self._spans.values():
-                del spans[:count]
+            for steps in self._steps.values():
+                steps.remove_first(count)
             yield features
         if self.error is not None:
             raise self.error
@@ -244,8 +239,8 @@ class FeaturePipeline(Pipeline):
 
     def _take_each(self, embeddings: KeyedEmbeddings, keep: int = 0) -> Iterator[Features]:
         try:
-            for embedding in embeddings:
-                self._append(iter([embedding]))
+            for keyed in embeddings:
+                self._append(iter([keyed]))
                 yield from self.take_finished(keep=keep)
         except Exception as error:
             self._suggest_side_size(error)
@@ -308,56 +303,56 @@ class FeaturePipeline(Pipeline):
             warn(f"after the end of the {sampler.media_type}: {num_after_end} of {num_segments} segments")
 
     def _append(self, embeddings: KeyedEmbeddings) -> None:
-        for key, embedding in embeddings:
+        for key, chunk in embeddings:
             if self._poolers:
-                self._poolers[key].add(embedding, self.sampler.segment)
+                self._poolers[key].add(chunk, self.sampler.segment)
             else:
-                self._store(key, embedding)
+                self._store(key, chunk)
 
-    def _fit_shapes(self, key: str, embedding: TimedEmbedding) -> None:
+    def _fit_shapes(self, key: str, chunk: EmbeddingChunk) -> None:
         """Take the output shapes from a video's first embedding, if they can depend on the video's aspect ratio.
 
-        Raises MediaError if the embedding does not have the expected shape.
+        Raises MediaError if an embedding does not have the expected shape.
         """
         stream = self._streams_by_key[key]
         probe = stream.probe  # measures the model's output shape for each input size
         if probe is None:  # the model's shapes are declared, not measured
             return
-        is_first_embedding = not self._spans[key] and not self._num_taken
+        is_first_embedding = not self._steps[key] and not self._num_taken
         if is_first_embedding:
             # The model has had no input if the embedding is that of silence, from an earlier video.
             if key in self._item_shapes and probe.has_measured(self._item_shapes[key]):
                 stream = self._streams_by_key[key] = probe.fit_to_items(stream, self._item_shapes[key])
             self._create_buffers(stream)
-        if embedding.value.shape != stream.output_shape:
-            raise MediaError(
-                f"the output of {stream.model} has the shape {embedding.value.shape} at "
-                f"{float(embedding.span.seconds):.2f} s, and {stream.output_shape} for other inputs",
-                hints=["give the inputs a fixed size in its transform, or pool the output"],
-            )
+        expected = stream.output_shape
+        for row, value in enumerate(chunk.items):
+            if value.shape != expected:
+                raise MediaError(
+                    f"the output of {stream.model} has the shape {value.shape} at "
+                    f"{float(chunk.times.get_start(row)):.2f} s, and {expected} for other inputs",
+                    hints=["give the inputs a fixed size in its transform, or pool the output"],
+                )
 
-    def _store(self, key: str, embedding: TimedEmbedding) -> None:
-        """Check that an embedding is finite, and append its values and its time range to the stream's outputs."""
-        self._fit_shapes(key, embedding)
+    def _store(self, key: str, chunk: EmbeddingChunk) -> None:
+        """Check that embeddings are finite, and append their values and their times to the stream's outputs."""
+        self._fit_shapes(key, chunk)
         stream = self._streams_by_key[key]
-        arrays = stream.split(embedding.value)
-        checked = embedding
-        # Check only the float outputs for overflow. Integer outputs are stored in their own dtype.
-        if stream.integer_dtypes:
-            floats = [array.ravel() for name, array in arrays.items() if name not in stream.integer_dtypes]
-            checked = replace(embedding, value=np.concatenate([np.empty(0), *floats]))
+        values = np.asarray(chunk.items)
+        arrays = stream.split(values)
+        checked = [values]
         if self._provenance.measures:  # NaN is a question without an answer
-            checked = replace(embedding, value=embedding.value[~np.isnan(embedding.value)])
-        step_index = self._num_taken + len(self._spans[key])
-        # A non-finite embedding is not stored. The check remembers it, and fails the video later.
-        if self._checks[key].is_finite(step_index, checked):
-            for name, value in arrays.items():
-                self._buffers[name].append(value)
-        if embedding.span.loss:
-            self._source.warnings.add(embedding.span.loss)
-        # Drop the scores of all classes, which may be far larger than the embedding. The top classes are kept.
-        span = embedding.span
-        self._spans[key].append(span if span.scores is None else replace(span, scores=None))
+            checked = [np.where(np.isnan(values), 0, values)]
+        elif stream.integer_dtypes:  # integers cannot overflow, because they are stored in their own dtype
+            checked = [array for name, array in arrays.items() if name not in stream.integer_dtypes]
+        # Embeddings that are not finite are not stored. The check remembers them, and fails the video later.
+        if self._checks[key].are_finite(self._num_taken + len(self._steps[key]), chunk, checked):
+            for name, array in arrays.items():
+                for value in array:
+                    self._buffers[name].append(value)
+        for annotation in chunk.annotations:
+            if annotation.loss:
+                self._source.warnings.add(annotation.loss)
+        self._steps[key].extend(chunk)
 
     def _create_buffers(self, stream: Stream) -> None:
         for output in list_outputs([stream]):
@@ -374,7 +369,7 @@ class FeaturePipeline(Pipeline):
         for key, pooler in self._poolers.items():
             pooled = pooler.result(self.sampler.segment.start, end)
             if pooled is not None:
-                self._store(key, pooled)
+                self._store(key, *pack_embeddings([pooled]))
 
     def _limit_to_range(self, end: Fraction | None) -> Fraction:
         """Return the earlier of `end` and the time range's end. If both are unknown, return the range's start."""
@@ -398,24 +393,25 @@ class FeaturePipeline(Pipeline):
             self._create_buffers(stream)
             outputs = list_outputs([stream])
             for output in outputs:
-                values[output.key] = self._finish_values(output, count or len(self._spans[stream.key]))
+                values[output.key] = self._finish_values(output, count or len(self._steps[stream.key]))
             if stream.labels is not None:
                 predictions[outputs[0].key] = self._list_predictions(stream)[:count]
-        spans = self._spans[self._streams[0].key][:count]  # all streams have the same timestamps
+        steps = self._steps[self._streams[0].key]  # all streams have the same timestamps
+        annotations = steps.annotations[:count]
         return self._builder.build(
             LazyArrays(values),
-            start_seconds=np.array([float(span.seconds) for span in spans]),
-            end_seconds=np.array([float(span.end_seconds) for span in spans]),
+            start_seconds=np.array(steps.starts[:count]),
+            end_seconds=np.array(steps.ends[:count]),
             provenance=replace(self._provenance, served_model=self._streams[0].served_model),  # known by now
             runtimes=self._get_runtime_names(),
-            scales=self._take_scales(len(spans)),
-            texts=self._list_texts(spans),
+            scales=self._take_scales(len(annotations)),
+            texts=self._list_texts(annotations),
             fps=float(self._get_output_fps()),
-            padded_frames=self._count_padded_frames(spans),
+            padded_frames=np.array(steps.padding[:count], np.int64) if self._may_pad() else None,
             predictions=predictions,
-            languages=_list_languages(spans),
+            languages=_list_languages(annotations),
             skipped_gaps=self.sampler.skipped_gaps,
-            step_losses=[str(span.loss) for span in spans if span.loss],
+            step_losses=[str(annotation.loss) for annotation in annotations if annotation.loss],
         )
 
     def _get_runtime_names(self) -> dict[str, str]:
@@ -433,10 +429,10 @@ class FeaturePipeline(Pipeline):
                 scales[key] = buffer.take_scales(count)
         return scales
 
-    def _list_texts(self, spans: Sequence[EmbeddingSpan]) -> list[str] | None:
+    def _list_texts(self, annotations: Sequence[Annotation]) -> list[str] | None:
         has_sentences = self.segmentation is not None and self.segmentation.texts is not None
         if self._streams[0].has_texts or has_sentences:
-            return [span.text for span in spans]
+            return [annotation.text for annotation in annotations]
         return None
 
     def _get_output_fps(self) -> Fraction:
@@ -448,18 +444,17 @@ class FeaturePipeline(Pipeline):
             return 1 / steps.seconds
         return self._fps
 
-    def _count_padded_frames(self, spans: Sequence[EmbeddingSpan]) -> Array | None:
-        """Return the number of padded frames in each time step, or None if these settings never pad."""
+    def _may_pad(self) -> bool:
+        """Return whether these settings may pad a time step with repeated frames or silence."""
         if self.sampler.step_grid is not None:
-            return None
+            return False
         pads_windows = any(stream.window.repeats_items and not stream.join for stream in self._streams)
-        if self.sampler.pads_tail or pads_windows:
-            return np.array([span.padding for span in spans], np.int64)
-        return None
+        return self.sampler.pads_tail or pads_windows
 
     def _list_predictions(self, stream: Stream) -> list[Prediction]:
-        spans = self._spans[stream.key]
-        return [Prediction(float(span.seconds), float(span.end_seconds), span.classes) for span in spans]
+        steps = self._steps[stream.key]
+        rows = zip(steps.starts, steps.ends, steps.annotations, strict=True)
+        return [Prediction(start, end, annotation.classes) for start, end, annotation in rows]
 
     def _finish_values(self, stream: Stream, count: int) -> Array | Path:
         """Return a stream's embeddings, or the file that holds them if they are too large for memory."""
@@ -470,71 +465,33 @@ class FeaturePipeline(Pipeline):
         return stream.make_empty_values().astype(dtype)
 
 
-class FiniteCheck:
-    """Fails a video whose embeddings or predictions contain NaN or infinity, or overflow the stored dtype."""
+@dataclass
+class StoredSteps:
+    """The times in seconds, the padding and the annotations of the embeddings in a stream's buffers."""
 
-    def __init__(self, stream: Stream, settings: Mapping[str, Any]) -> None:
-        self._stream = stream
-        self._settings = settings  # for the hint in the error
-        self._bad: list[tuple[int, float]] = []  # (index, start in seconds)
-        self._is_overflow = True  # all bad values so far were finite before the cast
+    starts: list[float] = field(default_factory=list)
+    ends: list[float] = field(default_factory=list)
+    padding: list[int] = field(default_factory=list)
+    annotations: list[Annotation] = field(default_factory=list)
 
-    def is_finite(self, index: int, embedding: TimedEmbedding) -> bool:
-        """Return whether an embedding and its predictions are finite.
+    def __len__(self) -> int:
+        return len(self.starts)
 
-        Raises MediaError once `MAX_REPORTED_EMBEDDINGS` embeddings have failed the check.
-        """
-        value = embedding.value
-        peak = max(float(value.max()), -float(value.min())) if value.size else 0.0  # propagates NaN without a copy
-        scores = [number for score in embedding.span.classes for number in (score.logit, score.probability)]
-        are_scores_finite = all(map(math.isfinite, scores))
-        with np.errstate(over="ignore"):
-            stored = np.array(peak, self._stream.dtype)  # infinite if the peak overflows the output dtype
-        if math.isfinite(stored) and are_scores_finite:
-            return True
-        self._bad.append((index, float(embedding.span.seconds)))
-        # The error blames the output dtype only if every failed embedding was finite before the cast.
-        self._is_overflow &= math.isfinite(peak) and are_scores_finite
-        if len(self._bad) == MAX_REPORTED_EMBEDDINGS:
-            raise self._error(" and perhaps more") from FloatingPointError()
-        return False
+    def extend(self, chunk: EmbeddingChunk) -> None:
+        starts, ends = chunk.times.to_floats().tolist()
+        self.starts += starts
+        self.ends += ends
+        self.padding += chunk.padding.tolist()
+        # Drop the scores of all classes, which may be far larger than the embedding. The top classes are kept.
+        self.annotations += [each if each.scores is None else replace(each, scores=None) for each in chunk.annotations]
 
-    @property
-    def has_passed(self) -> bool:
-        return not self._bad
-
-    def finish(self) -> None:
-        """Raise MediaError if any embedding was not finite."""
-        if self._bad:
-            # The FloatingPointError marks this as a failure that the device, and not the video, may have caused.
-            raise self._error() from FloatingPointError()
-
-    def _error(self, more: str = "") -> MediaError:
-        steps = ", ".join(str(index) for index, _ in self._bad)
-        seconds = ", ".join(f"{start:.2f}" for _, start in self._bad)
-        noun = "time steps" if len(self._bad) > 1 else "time step"
-        return MediaError(
-            f"NaN or infinity in the output of {self._stream.key}, {noun} {steps}{more} "
-            f"(counted from 0), at {seconds} s",
-            hints=[self._hint()],
-        )
-
-    def _hint(self) -> AnyHint:
-        dtype = np.dtype(self._stream.dtype)
-        if self._is_overflow:
-            name = "flow_dtype" if "flow_dtype" in self._settings else "dtype"
-            return Hint("the values are too large for {}: use {}", str(dtype), Setting(name, "float32"))
-        precision = self._settings.get("precision", "fp32")
-        if precision != "fp32":
-            # bf16 has the range of fp32, so it cannot overflow.
-            cause = "be too large for" if precision == "fp16" else "come from the rounding of"
-            return Hint("they may {} {}: use {precision}", cause, precision, precision="fp32")
-        return f"{self._stream.model} cannot compute this video with these weights: check them, or omit the video"
+    def remove_first(self, count: int) -> None:
+        del self.starts[:count], self.ends[:count], self.padding[:count], self.annotations[:count]
 
 
-def _list_languages(spans: Sequence[EmbeddingSpan]) -> list[str]:
+def _list_languages(annotations: Sequence[Annotation]) -> list[str]:
     """Return the spoken languages, most frequent first."""
-    counts = Counter(span.language for span in spans if span.language)
+    counts = Counter([annotation.language for annotation in annotations if annotation.language])
     return [language for language, _ in counts.most_common()]
 
 
@@ -550,129 +507,3 @@ def _create_buffer(stream: Stream, staging: Staging, quantize: bool) -> OutputBu
     dtype = np.int8 if quantize else stream.dtype
     buffer = staging.rows(stream.key, dtype) if stream.has_large_output else MemoryBuffer(dtype)
     return QuantizingBuffer(buffer) if quantize else buffer
-
-
-def feed_pipelines(
-    source: MediaSource,
-    pipelines: Sequence[FeaturePipeline],
-    on_progress: PositionCallback = lambda _: None,
-    audio_passes: SharedPasses | None = None,
-) -> None:
-    """Decode a source once and push its samples to every pipeline, for as long as any of them needs more.
-
-    `on_progress` gets the position in seconds, several times a second and at the end. If the source cannot be read,
-    all pipelines are canceled and MediaError is raised.
-    """
-    _use_long_audio_chunks(pipelines)
-    for _ in iter_feeding(source, pipelines, on_progress, audio_passes=audio_passes):
-        pass
-
-
-def _use_long_audio_chunks(pipelines: Sequence[FeaturePipeline]) -> None:
-    """Decode audio in long chunks if it is only cut into regular windows, whose reader stops at a known time."""
-    for track, consumers in _group_by_track(pipelines).items():
-        is_plain = all(_cuts_regular_windows(each.sampler) and not each.segmentation for each in consumers)
-        if is_plain and isinstance(track, AudioFileTrack):
-            end = consumers[0].sampler.segment.end  # of the source's time range
-            track.use_long_chunks(math.inf if end is None else float(end))
-
-
-def _cuts_regular_windows(sampler: Sampler) -> bool:
-    # The other subclasses of `AudioSampler` choose their own windows.
-    return type(sampler) is AudioSampler or isinstance(sampler, ContinuousSampler)
-
-
-def iter_feeding(
-    source: MediaSource,
-    pipelines: Sequence[FeaturePipeline],
-    on_progress: PositionCallback = lambda _: None,
-    read: Callable[[Iterator[Any]], Iterator[Any]] = iter,
-    audio_passes: SharedPasses | None = None,
-) -> Generator[None]:
-    """Decode the source once, push each frame or audio chunk to the pipelines that use it, and end the pipelines.
-
-    Yields after each frame or chunk. `read` can wrap the iterator of decoded samples, to read ahead. With
-    `audio_passes`, a time range shares the decoding of its audio with other ranges of the same file.
-    """
-    active = [pipeline for pipeline in pipelines if not pipeline.is_done]
-    consumers = _group_by_track(active)
-    share_resamplers(pipeline.sampler for pipeline in active)
-    needed_tracks = set(consumers)  # the source stops decoding a track that is removed from this set
-    position = 0.0
-    decoding_seconds = 0.0
-    now = last_report = last_release = time.monotonic()
-    try:
-        for track, sample in read(_read_samples(source, active, needed_tracks, audio_passes)):
-            decoding_seconds += time.monotonic() - now
-            _push_sample(track, sample, consumers[track])  # also removes finished pipelines from the list
-            if not consumers[track]:
-                needed_tracks.discard(track)
-            if not isinstance(sample, MediaError):
-                position = float(sample.end_seconds)
-            del sample  # a large frame must not stay in memory while the next one is decoded
-            yield
-            now = time.monotonic()
-            if now - last_report > REPORT_EVERY_SECONDS:
-                on_progress(position)
-                last_report = now
-            if now - last_release > RELEASE_EVERY_SECONDS:
-                release_free_memory()  # decoding fragments the heap, which then grows over a long video
-                last_release = now
-        add_timing("decoding", decoding_seconds + time.monotonic() - now)
-        on_progress(position)
-        for pipeline in pipelines:
-            pipeline.end()
-    except BaseException:
-        for pipeline in pipelines:
-            pipeline.cancel()
-        raise
-
-
-def _read_samples(
-    source: MediaSource, pipelines: Sequence[FeaturePipeline], tracks: set[Track], audio_passes: SharedPasses | None
-) -> Iterator[tuple[Track, Frame | AudioChunk | MediaError]]:
-    frame_filter = _choose_frame_filter(pipelines)
-    interleave = any(pipeline.sampler.needs_interleaving for pipeline in pipelines)
-    if audio_passes is None or source.segment is None:
-        return source.samples(tracks, frame_filter, in_step=interleave)
-    samplers = {}
-    for track, consumers in _group_by_track(pipelines).items():
-        # A segmented pipeline creates a sampler for each segment that it reaches.
-        samplers[track] = [None if pipeline.segmentation else pipeline.sampler for pipeline in consumers]
-    return read_with_shared_audio(source, tracks, frame_filter, samplers, audio_passes, in_step=interleave)
-
-
-def _group_by_track(pipelines: Sequence[FeaturePipeline]) -> dict[Track, list[FeaturePipeline]]:
-    consumers: dict[Track, list[FeaturePipeline]] = {}
-    for pipeline in pipelines:
-        for track in pipeline.sampler.tracks:
-            consumers.setdefault(track, []).append(pipeline)
-    return consumers
-
-
-def _push_sample(track: Track, sample: Frame | AudioChunk | MediaError, consumers: list[FeaturePipeline]) -> None:
-    """Give a sample to the consumers of its track, and remove each consumer that no longer needs the track."""
-    for pipeline in tuple(consumers):
-        if not pipeline.is_done:  # another track may have ended the pipeline
-            pipeline.push(sample)
-        if pipeline.is_done or track in pipeline.sampler.finished_tracks:
-            consumers.remove(pipeline)
-
-
-def _choose_frame_filter(pipelines: Sequence[FeaturePipeline]) -> FramePredicate | None:
-    """Return a filter of the frames that the pipelines need, or None if every frame has to be decoded."""
-    keyframe_filter = build_keyframe_filter(_iter_segment_samplers(pipelines))
-    if keyframe_filter is not None:
-        return keyframe_filter
-    if any(pipeline.segmentation for pipeline in pipelines):  # each segment has its own sampling grid
-        return build_segmented_frame_filter(_iter_segment_samplers(pipelines))
-    return build_frame_filter([pipeline.sampler for pipeline in pipelines])
-
-
-def _iter_segment_samplers(pipelines: Sequence[FeaturePipeline]) -> Iterator[Sampler]:
-    for pipeline in pipelines:
-        segmentation = pipeline.segmentation
-        if segmentation is None:
-            yield pipeline.sampler
-        else:
-            yield from map(segmentation.create_sampler, segmentation.segments)

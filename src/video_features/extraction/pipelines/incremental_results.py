@@ -19,7 +19,8 @@ from ...messages import Setting
 from ...results import Features
 from ...results.vectors import SEGMENTING_FEATURES
 from ...settings import FeatureSettings
-from .feature_pipeline import FeaturePipeline, iter_feeding
+from .feature_pipeline import FeaturePipeline
+from .feeding import iter_feeding
 
 READ_AHEAD_SAMPLES = 8
 # If the next frame does not arrive within this time, the incomplete batch runs.
@@ -68,7 +69,7 @@ def iter_pieces(
         stack.callback(reader.stop, release=lambda: source.__exit__(None, None, None))
         pipeline = create_pipeline()
         stack.callback(pipeline.cancel)
-        feeding = iter_feeding(source, [pipeline], read=read_while_needed if is_live else iter)
+        feeding = iter_feeding(source, [pipeline], read_ahead=read_while_needed if is_live else None)
         for _ in stack.enter_context(closing(feeding)):  # each iteration feeds more of the source to the pipeline
             # For a file, hold back one time step, so that the final warnings can be attached to the last result.
             yield from pipeline.take_finished(keep=0 if is_live else 1)

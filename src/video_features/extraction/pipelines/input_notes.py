@@ -12,6 +12,7 @@ from ...media.video.variable_rate import is_known_variable, is_variable
 from ...media.video.video_track import VideoFileTrack
 from ...settings import FeatureSettings
 from ...settings.trained_settings import TrainedRateSettings
+from ..chunks import Chunk
 from ..sampling.base import Sampler
 
 
@@ -35,14 +36,17 @@ class InputNotes:
         is_finite = not getattr(source, "is_live", False)
         self._intervals = array("d") if lacks_step and is_finite else None
 
-    def add(self, frame: Frame) -> None:
-        if frame.size is None:  # the decoder has skipped it
-            return
+    def add(self, frames: Chunk[Frame]) -> None:
         if self._awaits_first_frame:
-            self._awaits_first_frame = False
-            self.uncorrected += list_skipped_frame_corrections(self._sampler.track, frame)
-        if self._intervals is not None and frame.loss is None:
-            self._intervals.append(float(frame.end_seconds - frame.seconds))
+            # A frame without a size is one that the decoder has skipped.
+            first = next((frame for frame in frames.items if frame.size is not None), None)
+            if first is not None:
+                self._awaits_first_frame = False
+                self.uncorrected += list_skipped_frame_corrections(self._sampler.track, first)
+        if self._intervals is not None:
+            for frame, duration in zip(frames.items, frames.times.list_durations(), strict=True):
+                if frame.size is not None and frame.loss is None:
+                    self._intervals.append(duration)
 
     def has_variable_rate(self) -> bool:
         """Return False unless that matters to `frame_step`. The source must be open."""

@@ -24,7 +24,8 @@ from ...results.vectors import SEGMENTING_FEATURES, SHOTS
 from ...runtimes.memory_budget import get_memory_budget
 from ..segments.shot_follower import ShotFollower
 from .base import Pipeline
-from .feature_pipeline import FeaturePipeline, feed_pipelines
+from .feature_pipeline import FeaturePipeline
+from .feeding import feed_pipelines
 
 # The key of the first pass. Later passes are keyed by the feature that supplies their segments, such as "shots".
 FIRST_PASS = ""

@@ -21,7 +21,7 @@ from ..segments.segmentation import Segmentation
 class ResultBuilder:
     """Records facts about a source while it is open, because it may be closed before the embeddings are complete.
 
-    Call `note_sample` while decoding, then `describe_source`, and then `build`.
+    Call `note_frames` while decoding, then `describe_source`, and then `build`.
     """
 
     def __init__(self, source: MediaSource, segmentation: Segmentation | None) -> None:
@@ -33,11 +33,13 @@ class ResultBuilder:
         self._corrections: set[str] | None = None  # None if the source does not report them
         self._media_types: set[str] = set()  # of the tracks that were decoded from a file
 
-    def note_sample(self, sample: object) -> None:
-        """Record the size and orientation of the first frame."""
-        if self._frame_size is None and isinstance(sample, Frame):
-            self._frame_size = sample.size
-            self._is_transposed = sample.is_transposed
+    def note_frames(self, frames: Sequence[Frame]) -> None:
+        """Record the size and orientation of the first frame that has a size."""
+        for frame in frames:
+            if self._frame_size is not None:
+                return
+            self._frame_size = frame.size
+            self._is_transposed = frame.is_transposed
 
     @property
     def has_described_source(self) -> bool:

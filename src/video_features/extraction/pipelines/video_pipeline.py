@@ -14,7 +14,7 @@ from ..._utils.log_once import warn_about_unsupported_libraries
 from ..._utils.logs import log_traceback
 from ...errors import iter_causes
 from ...inputs.row_columns import RowColumns
-from ...media import MediaSource, Track
+from ...media import Frame, MediaSource, Track
 from ...media.timeline.segments import Segment
 from ...media.video_reader import VideoReader
 from ...outputs.provenance import OWN_CODE_RUNTIME, Provenance
@@ -195,7 +195,8 @@ class VideoPipeline(Pipeline):
     def _note_sample(self, on_progress: PositionCallback, track: Track, sample: Any) -> None:
         if track not in self._tracks:
             self._tracks.append(track)
-        self._builder.note_sample(sample)
+        if isinstance(sample, Frame):
+            self._builder.note_frames([sample])
         on_progress(float(sample.seconds))
 
     def _build_features(self, parts: list[ComputedSteps]) -> Features:

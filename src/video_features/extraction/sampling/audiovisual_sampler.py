@@ -14,7 +14,9 @@ from ...media import AudioChunk, AudioTrack, Frame, Track
 from ...media.audio.downmix import Downmixer, MonoSamples
 from ...media.audio.resampling import MonoFormat, MonoResampler
 from ...media.timeline.frame_rates import round_half_away
+from ...media.timeline.tick_ranges import Ticks
 from ...settings import VisualSettings
+from ..chunks import Chunk, iter_packed, unpack_frames
 from .audio_sampler import AudioSampler
 from .base import Sampler, read_samples
 from .frame_sampler import FrameSampler
@@ -30,8 +32,11 @@ SILENCE_THRESHOLD = 1 / (1 << 15)  # the smallest step of 16-bit audio
 
 class FrameWithAudio(Frame):
     def __init__(self, frame: Frame, samples: MonoSamples) -> None:
-        super().__init__(frame.seconds, frame.end_seconds, lambda: frame.rgb, frame.size)
+        super().__init__(frame.start, frame.end, lambda: frame.rgb, frame.size, timescale=frame.timescale)
         self.samples = samples  # mono float32 (n,), full scale −1 … 1; n is the same for all frames of a video
+
+    def retimed(self, start: Ticks, end: Ticks, timescale: int = 1) -> FrameWithAudio:
+        return FrameWithAudio(super().retimed(start, end, timescale), self.samples)
 
 
 class AudioPairing(VisualSampler):
@@ -64,24 +69,27 @@ class AudioPairing(VisualSampler):
         """Before the first `push`, pass over `count` resampled samples of a track that begins at `start_seconds`."""
         self._start = round_half_away(start_seconds * self.resampler.rate) + count
 
-    def push(self, sample: Frame | AudioChunk) -> Iterator[Frame]:
-        """Add a chunk of audio or a decoded frame, and yield the selected frames whose audio is complete."""
+    def push(self, sample: Chunk[Frame] | AudioChunk) -> Iterator[Chunk[Frame]]:
+        """Add a chunk of audio or of frames, and yield the selected frames whose audio is complete."""
         if isinstance(sample, AudioChunk):
             if self._start is None:
                 self._start = round_half_away(sample.seconds * self.resampler.rate)
             self._append_audio(self.resampler.push(sample))
         else:
-            self._waiting.extend(super().push(sample))
+            self._hold(super().push(sample))
             self._has_enough_frames = self.is_done
-            self._newest = round_half_away(sample.end_seconds * self.resampler.rate)
-        yield from self._pop_complete()
+            self._newest = round_half_away(self._decoded_end * self.resampler.rate)
+        yield from iter_packed(self._pop_complete())
         self.is_done = self._has_enough_frames and not self._waiting
 
-    def finish(self) -> Iterator[Frame]:
-        self._waiting.extend(super().finish())
+    def finish(self) -> Iterator[Chunk[Frame]]:
+        self._hold(super().finish())
         self._append_audio(self.resampler.finish())
-        while self._waiting:
-            yield self._pop_frame()
+        yield from iter_packed(self._pop_frame() for _ in range(len(self._waiting)))
+
+    def _hold(self, selected: Iterable[Chunk[Frame]]) -> None:
+        for frames in selected:
+            self._waiting += unpack_frames(frames)
 
     @property
     def _end(self) -> int:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
+from itertools import pairwise
 from typing import Any, ClassVar, NoReturn
 
 import numpy as np
@@ -12,9 +13,14 @@ import numpy.typing as npt
 
 from ...errors import MediaError
 from ...media import Frame, Track
+from ...media.source import LazyFrame
 from ...media.timeline.segments import Segment, format_seconds
+from ...media.timeline.timestamps import FrameTimes
 from ...messages import AnyHint, Hint
+from ..chunks import Chunk, pack_frames
 from .timeline import StepGrid
+
+MAX_PLANNED_FRAMES = 1024  # in one chunk of `plan_frames`
 
 
 @dataclass(frozen=True)
@@ -71,11 +77,16 @@ class Sampler:
         """Whether the tracks must arrive together, instead of one after the other."""
         return len(self.tracks) > 1
 
-    def push(self, sample: Any) -> Iterator[Frame | AudioExcerpt]:
-        """Add the next sample of a track, and yield the items that it completes."""
+    @property
+    def needed_until(self) -> Fraction | None:
+        """A time up to which this sampler is sure to need frames, so that a chunk may reach it. None for the end."""
+        return self.segment.end
+
+    def push(self, sample: Any) -> Iterator[Chunk[Frame] | AudioExcerpt]:
+        """Add the next chunk of frames or audio, and yield the items that it completes."""
         raise NotImplementedError
 
-    def finish(self) -> Iterator[Frame | AudioExcerpt]:
+    def finish(self) -> Iterator[Chunk[Frame] | AudioExcerpt]:
         """Yield the remaining items at the end of the track."""
         return iter(())
 
@@ -138,5 +149,17 @@ def read_samples(buffer: npt.NDArray[np.float32], first: int, count: int) -> npt
     return samples
 
 
-def fail_without_pixels() -> NoReturn:
+def plan_frames(times: FrameTimes, first: int, stop: int) -> Chunk[Frame]:
+    """Return the frames `first:stop` without pixels, to find out what a sampler will select."""
+    timescale = times.timescale
+    edges = [times.get_ticks(index, timescale) for index in range(first, stop + 1)]
+    pixels = LazyFrame(_fail_without_pixels)
+    frames = [
+        Frame(start, end, pixels, timescale=timescale, is_keyframe=times.is_keyframe(index))
+        for index, (start, end) in enumerate(pairwise(edges), first)
+    ]
+    return pack_frames(frames)
+
+
+def _fail_without_pixels() -> NoReturn:
     raise AssertionError("the pixels of a planned frame were requested")

@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from fractions import Fraction
 from functools import cached_property
-from itertools import chain, takewhile
+
+import numpy as np
 
 from ...errors import MediaError
 from ...media import Frame
-from ...media.timeline.frame_ranges import FrameRange, RangePosition
+from ...media.timeline.frame_ranges import FrameRange
 from ...media.timeline.frame_rates import ConstantRate, DisplayedRate, rate_for_total
 from ...media.timeline.segments import Segment
+from ...media.timeline.tick_ranges import TickArray, TickRanges
 from ...media.timeline.timestamps import FrameTimes
 from ...settings import VisualSettings
+from ..chunks import Chunk, create_chunk
 from .timeline import get_first_frame_seconds, get_timestamp_rounding
-from .visual_sampler import SPARSE_RATIO, FrameSource, VisualSampler, get_track_end
+from .visual_sampler import SPARSE_RATIO, FrameRun, FrameSource, VisualSampler, get_track_end
+
+MAX_CHUNK_TICKS = 1024  # a frame that is displayed for an hour has very many ticks
 
 
 class FrameSampler(VisualSampler):
@@ -49,7 +54,7 @@ class FrameSampler(VisualSampler):
         self._has_all_ticks = False  # whether decoding has reached the segment's last tick
         self._keeps_short_video = keeps_short_video and self._is_full_video and self._requested_fps is not None
         # Yielded if the video is too short for any tick: the latest frame, extended back to the video's start.
-        self._fallback: Frame | None = None
+        self._fallback: Chunk[Frame] | None = None
         self._first_frame_seconds: Fraction | None = None  # where the ticks of sampling=first begin
         if self._requested_fps is not None and self.choices.sampling == "first":
             self._first_frame_seconds = get_first_frame_seconds(self.track)
@@ -145,52 +150,74 @@ class FrameSampler(VisualSampler):
         inside = self.frame_range.indices(len(times.starts), times.start_of)
         return [times.starts[inside[0]], times.starts[inside[-1]]] if inside else []
 
-    def _is_last_needed(self, sample: Frame) -> bool:
-        is_over = super()._is_last_needed(sample)
+    def _find_earliest_end(self) -> Fraction | None:
+        if self._rate is None or self.segment.end is None:
+            return self.segment.end
+        return self._rate.find_earliest_end(self._ticks.stop)
+
+    def _has_all_frames(self) -> bool:
+        is_over = super()._has_all_frames()
         if self._rate is None:
             return is_over
         return self._has_all_ticks and (is_over or self.num_selected > 0)
 
-    def _apply_limit(self, frames: Iterator[Frame]) -> Iterator[Frame]:
-        return super()._apply_limit(takewhile(lambda _: self.num_selected != self._total, frames))
+    @property
+    def _max_selected(self) -> int:
+        return self._limit if self._total is None else min(self._limit, self._total)
 
-    def _select(self, sample: Frame) -> Iterator[Frame]:
-        """Yield a decoded frame once for each sampling time (tick) in the segment that selects it.
-
-        A frame outside the segment passes its ticks to the nearest frame inside. Without a sampling grid, every frame
-        inside the segment is yielded once.
-        """
+    def _select(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
         rate = self._rate
         if rate is None:
-            yield from super()._select(sample)
+            yield from super()._select(frames)
             return
-        end = self._effective_end(sample)  # excludes a timestamp gap that is skipped
-        position = self._locate(sample, end)
-        frame_ticks = rate.take_ticks(sample.seconds, end)
-        ticks = _intersect_ticks(frame_ticks, self._ticks)
-        if ticks:
+        for run in self._split_at_gaps(frames):
+            yield from self._select_at_ticks(run.frames, rate)
+            self._skip_gap(run, rate)
+
+    def _select_at_ticks(self, frames: Chunk[Frame], rate: ConstantRate) -> Iterator[Chunk[Frame]]:
+        """Yield each frame once for each sampling time (tick) in the segment that selects it.
+
+        A frame outside the segment passes its ticks to the nearest frame inside.
+        """
+        inside = self._locate(frames)
+        firsts, stops = rate.take_ticks(frames.times)
+        self._has_all_ticks = stops[-1] >= self._ticks.stop
+        firsts, stops = self._clip_ticks(firsts), self._clip_ticks(stops)
+        with_ticks = np.flatnonzero(firsts < stops).tolist()
+        if with_ticks:
             self._fallback = None
         elif self._keeps_short_video and not self.num_selected:
-            # No tick so far. Keep this frame as a fallback, in case the video ends before its first tick.
-            video_start = sample.seconds if self._fallback is None else self._fallback.seconds
-            self._fallback = sample.retimed(video_start, end)
-        self._has_all_ticks = frame_ticks.stop >= self._ticks.stop
-        if not ticks and not self._early_ticks and end == sample.end_seconds:  # true for most frames at a low rate
+            self._keep_fallback(frames)
+        if not with_ticks and not self._early_ticks:  # true for most chunks at a low rate
             return
-        # Copy the grid for this frame, because the code below may move the origin for later frames.
-        grid = ConstantRate(rate.fps, rate.origin)
-        # With extraction_total, no tick may be lost in a timestamp gap, so shift the later ticks past the gap.
-        is_followed_by_gap = rate.origin < end < sample.end_seconds
-        if is_followed_by_gap and self._total is not None:
-            rate.origin += sample.end_seconds - end
+        before = [row for row in with_ticks if row < inside.start]
+        if before and self._fills_early_ticks:  # the segment's first frame will fill these ticks
+            self._early_ticks = range(firsts[before[-1]], stops[before[-1]])
+        if inside:
+            rows = slice(inside.start, inside.stop)
+            yield from self._repeat_at_ticks(frames.items[rows], firsts[rows], stops[rows])
+        num_after = len(frames) - inside.stop
+        if num_after and self._last is not None:
+            rows = slice(inside.stop, None)
+            yield from self._repeat_at_ticks([*self._last.items] * num_after, firsts[rows], stops[rows])
+
+    def _clip_ticks(self, ticks: TickArray) -> TickArray:
+        return np.minimum(np.maximum(ticks, self._ticks.start), self._ticks.stop)
+
+    def _keep_fallback(self, frames: Chunk[Frame]) -> None:
+        """Keep the last frame, in case the video ends before its first tick."""
+        video_start = (self._fallback or frames).times.get_start(0)
+        last = frames[-1:]
+        self._fallback = last.with_times(last.times.with_start(0, video_start))
+
+    def _skip_gap(self, run: FrameRun, rate: ConstantRate) -> None:
+        """With extraction_total, no tick may be lost in a timestamp gap, so shift the later ticks past the gap."""
+        if run.gap_end is None or self._total is None:
+            return
+        gap_start = run.frames.times.get_end(-1)
+        if rate.origin < gap_start:
+            rate.origin += run.gap_end - gap_start
             del self._ticks  # recomputed from the new origin
-        if position == RangePosition.BEFORE:
-            if ticks and self._fills_early_ticks:
-                self._early_ticks = ticks  # the segment's first frame will fill these ticks
-        elif position == RangePosition.INSIDE:
-            yield from self._repeat_at_ticks(sample, ticks, grid)
-        elif self._last is not None:  # after the segment: repeat the segment's last frame
-            yield from self._repeat_at_ticks(self._last, ticks, grid)
 
     @property
     def _fills_early_ticks(self) -> bool:
@@ -201,33 +228,38 @@ class FrameSampler(VisualSampler):
         """
         return not self._has_own_grid or self._total is not None or isinstance(self._rate, DisplayedRate)
 
-    def _select_remaining(self) -> Iterator[Frame]:
+    def _select_remaining(self) -> Iterator[Chunk[Frame]]:
         """At the end of the input, yield the last frame for each sampling time (tick) that still has no frame.
 
         The last frame is also yielded once if nothing was selected.
         """
         fallback = self._fallback  # the frame to use if the video is too short for any tick
-        if fallback is not None and not self._has_ticks(fallback.seconds, fallback.end_seconds):
+        if fallback is not None and not self._has_ticks(fallback.times.get_start(0), fallback.times.get_end(0)):
             yield fallback
-        last = self._last
-        if last is not None and self._rate is not None:
-            rate = self._rate
-            ticks = range(0)
+        last, rate = self._last, self._rate
+        if last is not None and rate is not None:
+            firsts = stops = np.zeros(1, object)
             # Also fill a tick that lies within the last frame but would normally select the frame after it.
             if self._has_own_grid:  # the segment is sampled as if it were a separate file
-                next_tick_seconds = rate.tick_time(rate.first_tick_from(last.end_seconds))
-                ticks = rate.take_ticks(last.end_seconds, next_tick_seconds)
-            yield from self._repeat_at_ticks(last, _intersect_ticks(ticks, self._ticks), rate)
+                end = last.times.get_end(0)
+                next_tick_seconds = rate.tick_time(rate.first_tick_from(end))
+                firsts, stops = rate.take_ticks(TickRanges.from_ticks([end], [next_tick_seconds]))
+            yield from self._repeat_at_ticks(last.items, self._clip_ticks(firsts), self._clip_ticks(stops))
         yield from super()._select_remaining()
 
-    def _repeat_at_ticks(self, frame: Frame, ticks: range, grid: ConstantRate) -> Iterator[Frame]:
-        """Yield the frame once per tick, starting with any ticks that have waited for the segment's first frame.
-
-        The result is lazy, because a frame that is displayed for an hour has very many ticks.
-        """
-        early = self._early_ticks
-        self._early_ticks = range(0)
-        return (frame.retimed(grid.tick_time(tick), grid.tick_time(tick + 1)) for tick in chain(early, ticks))
+    def _repeat_at_ticks(self, frames: Sequence[Frame], firsts: TickArray, stops: TickArray) -> Iterator[Chunk[Frame]]:
+        """Yield each frame once for each of its ticks `first:stop`. The first frame also fills any early ticks."""
+        assert self._rate is not None
+        early, self._early_ticks = self._early_ticks, range(0)
+        if early:
+            frames = [frames[0], *frames]
+            firsts, stops = np.insert(firsts, 0, early.start), np.insert(stops, 0, early.stop)
+        num_until = (stops - firsts).astype(np.int64).cumsum()  # the outputs up to and including each frame
+        for offset in range(0, num_until[-1], MAX_CHUNK_TICKS):
+            outputs = np.arange(offset, min(offset + MAX_CHUNK_TICKS, num_until[-1]))
+            rows = num_until.searchsorted(outputs, "right")
+            ticks = stops[rows] - (num_until[rows] - outputs)
+            yield create_chunk([frames[row] for row in rows.tolist()], self._rate.get_intervals(ticks))
 
     def _expected_without_limit(self) -> int:
         """Predict the number of selected frames from the track's header.

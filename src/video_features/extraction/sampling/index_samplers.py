@@ -6,8 +6,7 @@ A selected frame keeps its presentation time, and lasts until the next selected 
 from __future__ import annotations
 
 import math
-from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from fractions import Fraction
 from functools import cached_property
 
@@ -15,8 +14,10 @@ import numpy as np
 
 from ...errors import pluralize
 from ...media import Frame
+from ...media.timeline.tick_ranges import Indices, TickRanges
 from ...messages import AnyHint, Hint
-from .timeline import FrameTimeline, Indices, get_timeline
+from ..chunks import Chunk, Counts, concatenate_chunks, pack_frames
+from .timeline import FrameTimeline, get_timeline
 from .visual_sampler import SPARSE_RATIO, VisualSampler
 
 
@@ -41,19 +42,16 @@ class IndexSampler(VisualSampler):
         return self._timeline.find_frames(self.segment)
 
     def may_select(self, seconds: Fraction, end_seconds: Fraction) -> bool:
-        first, stop = self._indices.searchsorted(self._find_between(seconds, end_seconds))
+        numbers = self._timeline.count_before(seconds), self._timeline.count_before(end_seconds)
+        first, stop = self._indices.searchsorted(numbers)
         return bool(first < stop)
-
-    def _find_between(self, seconds: Fraction, end_seconds: Fraction) -> tuple[int, int]:
-        """Return the frame numbers (first, stop) of the frames that start between these two times."""
-        return self._timeline.count_before(seconds), self._timeline.count_before(end_seconds)
 
 
 class StrideSampler(IndexSampler):
     """Selects the frames 0, N, 2N … of a time range. The file is scanned only if the decoder skips frames."""
 
     _num_inside = 0  # the number of frames so far that lie in the time range
-    _held: Frame | None = None  # the latest selected frame, whose end is not known yet
+    _held: Chunk[Frame] | None = None  # the latest selected frame, whose end is not known yet
     _end = Fraction(0)  # the end time of the latest frame in the time range
 
     @cached_property
@@ -73,47 +71,57 @@ class StrideSampler(IndexSampler):
     def is_sparse(self) -> bool:
         return self._stride >= SPARSE_RATIO
 
-    def _choose_indices(self) -> Indices:
+    def _find_chosen(self, numbers: Indices) -> Indices:
+        """Return the positions of the chosen frames among these frame numbers, which count from the range's start."""
         numerator, denominator = self._stride.as_integer_ratio()
-        count = math.ceil(len(self._inside) / self._stride)
-        return self._inside.start + np.array([k * numerator // denominator for k in range(count)], np.intp)
+        exact = numbers.astype(object)  # the products may overflow 64 bits
+        num_strides = -(-exact * denominator // numerator)  # rounded up
+        return np.flatnonzero(num_strides * numerator // denominator == exact)
+
+    def _choose_indices(self) -> Indices:
+        return self._inside.start + self._find_chosen(np.arange(len(self._inside)))
 
     def _expected_without_limit(self) -> int:
         return math.ceil(super()._expected_without_limit() / self._stride)
 
-    def _select(self, sample: Frame) -> Iterator[Frame]:
-        for frame in super()._select(sample):
-            yield from self._take(frame, sample)
+    def _select(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
+        for inside in super()._select(frames):
+            if inside:
+                yield from self._take(inside)
 
-    def _take(self, frame: Frame, sample: Frame) -> Iterator[Frame]:
-        """Count a frame of the time range, and hold it if it is selected. `sample` is the frame as it was decoded."""
-        count = self._count_frames(sample)
-        next_position = math.ceil(self._num_inside / self._stride) * self._stride
-        if count and math.floor(next_position) == self._num_inside:
-            yield from self._release(frame.seconds)
-            self._held = frame
-        self._num_inside += count
-        _, self._end = self.segment.overlap(frame.seconds, frame.end_seconds)
+    def _take(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
+        """Count the next frames of the time range. Yield the chosen frames, except the last, whose end is unknown."""
+        counts = self._count_frames(frames.items)
+        numbers = self._num_inside + counts.cumsum() - counts
+        self._num_inside += int(counts.sum())
+        _, self._end = self.segment.overlap(frames.times.get_start(-1), frames.times.get_end(-1))
         # Skipped frames may reach past the range's last frame. MP4 and Matroska keep that end, as in saved outputs.
-        if sample.size is None and self._timeline.is_predicted:
+        if frames.items[-1].size is None and self._timeline.is_predicted:
             self._end = min(self._end, self._timeline.start_of(self._inside.stop))
+        rows = self._find_chosen(numbers)
+        rows = rows[counts[rows] > 0]
+        if not len(rows):
+            return
+        chosen = frames[rows] if self._held is None else concatenate_chunks([self._held, frames[rows]])
+        self._held = chosen[-1:]
+        starts = chosen.times.starts
+        yield chosen[:-1].with_times(TickRanges(starts[:-1], starts[1:], chosen.times.timescale))
 
-    def _count_frames(self, sample: Frame) -> int:
-        """Return how many frames a sample stands for. Skipped frames arrive as one placeholder without a size."""
-        if sample.size is not None:
-            return 1
-        first, stop = self._find_between(sample.seconds, sample.end_seconds)
-        return bisect_left(self._inside, stop) - bisect_left(self._inside, first)
+    def _count_frames(self, frames: Sequence[Frame]) -> Counts:
+        """Return how many frames each item stands for. Skipped frames arrive as one placeholder without a size."""
+        counts = np.ones(len(frames), np.int64)
+        placeholders = [row for row, frame in enumerate(frames) if frame.size is None]
+        if placeholders:
+            numbers = self._timeline.number_frames(pack_frames([frames[row] for row in placeholders]).times)
+            firsts, stops = numbers.clip(self._inside.start, self._inside.stop)
+            counts[placeholders] = stops - firsts
+        return counts
 
-    def _select_remaining(self) -> Iterator[Frame]:
-        yield from self._release(self._end)
-        yield from super()._select_remaining()
-
-    def _release(self, end: Fraction) -> Iterator[Frame]:
-        held = self._held
-        self._held = None
+    def _select_remaining(self) -> Iterator[Chunk[Frame]]:
+        held, self._held = self._held, None
         if held is not None:
-            yield held.retimed(held.seconds, end)
+            yield held.with_times(held.times.with_end(0, self._end))
+        yield from super()._select_remaining()
 
 
 class ListSampler(IndexSampler):
@@ -151,33 +159,36 @@ class ListSampler(IndexSampler):
     def _expected_without_limit(self) -> int:
         return len(self._indices)
 
-    def _select(self, sample: Frame) -> Iterator[Frame]:
-        """Yield a decoded frame once for each time that its number occurs in `_indices`, the frames to select.
+    def _select(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
+        """Yield each decoded frame once for each time that its number occurs in `_indices`, the frames to select.
 
-        The number is found from the frame's timestamp. If the decoder has dropped selected frames before this frame,
-        this frame is yielded in their place too.
+        The number is found from the frame's timestamp. If the decoder has dropped selected frames before a frame,
+        that frame is yielded in their place too.
         """
-        self._effective_end(sample)  # called only to record timestamp gaps
-        self._last = sample
-        first, stop = self._find_between(sample.seconds, sample.end_seconds)
-        is_intact = sample.size is not None and sample.loss is None
-        if is_intact and stop != first + 1:  # a decoded frame should cover exactly one frame number
+        self._record_gaps(frames)
+        self._last = frames[-1:]
+        firsts, stops = self._timeline.number_frames(frames.times)
+        is_intact = [frame.size is not None and frame.loss is None for frame in frames.items]
+        if (stops != firsts + 1)[is_intact].any():  # a decoded frame should cover exactly one frame number
             self._has_unexpected_frames = True
-        if sample.seconds == sample.end_seconds:  # it shares its timestamp with the next frame
-            stop = max(first, self._num_seen) + 1
-        self._num_seen = stop
-        for position in range(self.num_selected, self._indices.searchsorted(stop)):
-            yield self._retime(sample, position)
+        for row in np.flatnonzero(frames.times.starts == frames.times.ends):  # it shares its timestamp with the next
+            stops[row] = max(firsts[row], stops[row - 1] if row else self._num_seen) + 1
+        self._num_seen = int(stops[-1])
+        stops = np.maximum.accumulate(stops)
+        positions = range(self.num_selected, self._indices.searchsorted(stops[-1]))
+        if positions:
+            rows = stops.searchsorted(self._indices[positions.start : positions.stop], "right")
+            yield self._retime(frames[rows], positions)
 
-    def _select_remaining(self) -> Iterator[Frame]:
+    def _select_remaining(self) -> Iterator[Chunk[Frame]]:
         """Repeat the last decoded frame in place of the listed frames at the end that could not be decoded."""
-        if self._last is not None:
-            for item in range(self.num_selected, len(self._indices)):
-                yield self._retime(self._last, item)
+        positions = range(self.num_selected, len(self._indices))
+        if self._last is not None and positions:
+            yield self._retime(self._last[[0] * len(positions)], positions)
 
-    def _retime(self, frame: Frame, item: int) -> Frame:
-        """Return the frame with the start and end times for position `item` in the list. By default, unchanged."""
-        return frame
+    def _retime(self, frames: Chunk[Frame], positions: range) -> Chunk[Frame]:
+        """Return the frames with the times of these positions in the list. By default, unchanged."""
+        return frames
 
 
 class TotalSampler(ListSampler):
@@ -197,7 +208,11 @@ class TotalSampler(ListSampler):
             return frames.start + np.linspace(0, len(frames) - 1, total).astype(np.intp)
         return frames.start + np.arange(total) * len(frames) // total
 
-    def _retime(self, frame: Frame, item: int) -> Frame:
+    def _retime(self, frames: Chunk[Frame], positions: range) -> Chunk[Frame]:
+        starts, ends = zip(*map(self._get_times, positions), strict=True)
+        return frames.with_times(TickRanges.from_ticks(starts, ends))
+
+    def _get_times(self, item: int) -> tuple[Fraction, Fraction]:
         """Extend a frame to the next selected frame. If a frame is selected repeatedly, split that time equally."""
         index = int(self._indices[item])
         first_repeat, stop = self._indices.searchsorted([index, index + 1]).tolist()
@@ -206,4 +221,4 @@ class TotalSampler(ListSampler):
         start, end = self.segment.overlap(times.start_of(index), times.start_of(following))
         length = (end - start) / (stop - first_repeat)
         start += (item - first_repeat) * length
-        return frame.retimed(start, start + length)
+        return start, start + length

@@ -20,13 +20,14 @@ from ...errors import MediaError
 from ...media import Frame
 from ...media.seeking.keyframe_times import estimate_keyframe_times, get_keyframe_times, report_full_decode
 from ...media.source import KeyframePredicate
-from ...media.timeline.frame_ranges import ROUNDING_SECONDS, RangePosition
+from ...media.timeline.frame_ranges import ROUNDING_SECONDS
 from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.timestamps import FrameTimes
 from ...media.video.video_track import VideoFileTrack
 from ...settings import VisualSettings
 from ...settings.visual_settings import get_keyframe_gaps
-from .base import Sampler, fail_without_pixels
+from ..chunks import Chunk, iter_packed, unpack_frames
+from .base import MAX_PLANNED_FRAMES, Sampler, plan_frames
 from .visual_sampler import FrameSource, VisualSampler
 
 
@@ -96,50 +97,56 @@ class KeyframeSampler(VisualSampler):
         planner = KeyframeSampler(self._settings, FrameSource(self.track, self.segment))
         plan = _Plan()
         try:
-            for frame in planner._select_from_times(times):
-                plan.starts.append(frame.seconds)
-                plan.ends.append(frame.end_seconds)
+            for frames in planner._select_from_times(times):
+                plan.starts += map(frames.times.get_start, range(len(frames)))
+                plan.ends += map(frames.times.get_end, range(len(frames)))
         # Raise the error later. The decoder calls this method, and an error here would fail all features that share it.
         except MediaError as error:
             return _Plan(error=error)
         self._gaps_found = planner._gaps_found
         return plan
 
-    def _select_from_times(self, times: FrameTimes) -> Iterator[Frame]:
+    def _select_from_times(self, times: FrameTimes) -> Iterator[Chunk[Frame]]:
         """Select frames from their timestamps alone, without decoding."""
+        start, end = self.segment.start, self.segment.end
         # Begin two frames early, because the segment's start may be rounded to an earlier frame.
-        first = max(0, bisect_left(times.starts, self.segment.start) - 2) if self.segment.start else 0
-        for index in range(first, len(times.starts)):
-            start, end = times.start_of(index), times.start_of(index + 1)
-            yield from self._select_next(Frame(start, end, fail_without_pixels, is_keyframe=times.is_keyframe(index)))
-            if self.segment.ends_by(end):
-                break
+        first = max(0, bisect_left(times.starts, start) - 2) if start else 0
+        stop = len(times.starts) if end is None else bisect_left(times.starts, end, min(first + 1, len(times.starts)))
+        for index in range(first, stop, MAX_PLANNED_FRAMES):
+            yield from self._select_next(plan_frames(times, index, min(stop, index + MAX_PLANNED_FRAMES)))
         yield from self._select_last()
 
-    def _select(self, sample: Frame) -> Iterator[Frame]:
+    def _select(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
         plan = self._followed_plan
         if plan is None:
-            return self._select_next(sample)
+            return self._select_next(frames)
         if plan.error is not None:
             raise plan.error
-        steps = plan.steps_from(sample.seconds, sample.end_seconds)
-        return (sample.retimed(plan.starts[step], plan.ends[step]) for step in steps)
+        return iter_packed(
+            frame.retimed(plan.starts[step], plan.ends[step])
+            for frame in frames.items
+            for step in plan.steps_from(frame.seconds, frame.end_seconds)
+        )
 
-    def _select_remaining(self) -> Iterator[Frame]:
+    def _select_remaining(self) -> Iterator[Chunk[Frame]]:
         return self._select_last() if self._followed_plan is None else iter(())
 
-    def _select_next(self, sample: Frame) -> Iterator[Frame]:
-        """Pass a frame to the selector if it lies in the segment, and yield the selected frames."""
-        end = self._effective_end(sample)
-        if self._locate(sample, end) == RangePosition.INSIDE:
+    def _select_next(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
+        """Pass the frames that lie in the segment to the selector, and yield the selected frames."""
+        for run in self._split_at_gaps(frames):
+            inside = self._take_inside(run.frames)
+            if not inside:
+                continue
             self._last = None
-            start = self.frame_range.effective_start(sample.seconds, end)
-            yield from self._selector.push(sample.retimed(start, end))
-            if end < sample.end_seconds:  # start over after a gap in the timestamps
-                yield from self._selector.finish()
+            selected: list[Frame] = []
+            for frame in unpack_frames(inside):
+                selected += self._selector.push(frame)
+            if run.gap_end is not None:  # start over after the gap
+                selected += self._selector.finish()
+            yield from iter_packed(selected)
 
-    def _select_last(self) -> Iterator[Frame]:
-        yield from self._selector.finish()
+    def _select_last(self) -> Iterator[Chunk[Frame]]:
+        yield from iter_packed(self._selector.finish())
         # If no frame starts within the segment, this yields the frame that is on screen during the segment.
         yield from super()._select_remaining()
 

@@ -20,11 +20,13 @@ import numpy as np
 
 from ...errors import MediaError
 from ...media import Frame
+from ...media.timeline.tick_ranges import Indices
 from ...messages import Hint, Message
 from ...runtimes.memory_budget import get_memory_budget
 from ...settings import VisualSettings
+from ..chunks import Chunk, pack_frames
 from .step_frames import ClipLayout, choose_sampled_frames, locate_sampled_frames
-from .timeline import GrowingTimeline, Indices, StepGrid, get_timestamp_rounding, round_down
+from .timeline import GrowingTimeline, StepGrid, get_timestamp_rounding, round_down
 from .visual_sampler import FrameSource, VisualSampler
 
 
@@ -63,23 +65,27 @@ class LiveStepSampler(VisualSampler):
         self._readers.append(steps)
         return (steps.popleft() if steps else () for _ in itertools.count())
 
-    def _select(self, sample: Frame) -> Iterator[Frame]:
-        self._effective_end(sample)  # called only to record timestamp gaps
-        self._hold(sample)
+    def _select(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
+        self._record_gaps(frames)
+        for frame in frames.items:
+            self._hold(frame)
+            yield from self._take_settled_steps()
+
+    def _take_settled_steps(self) -> Iterator[Chunk[Frame]]:
         self.step_grid.set_extent(self._timeline.start, self._timeline.end)
         while self.step_grid.is_settled(self._step):
             indices = self._choose_frames()
             if indices[-1] >= self._timeline.count:  # flow needs a frame after the window
                 break
-            yield from self._take_step(indices)
+            yield self._take_step(indices)
         if self.step_grid.count:
             self._release_frames()
 
-    def _select_remaining(self) -> Iterator[Frame]:
+    def _select_remaining(self) -> Iterator[Chunk[Frame]]:
         self._timeline.finish()
         self.step_grid.set_extent(self._timeline.start, self._timeline.end)
         while self._step < self.step_grid.count:
-            yield from self._take_step(self._choose_frames())
+            yield self._take_step(self._choose_frames())
 
     def _hold(self, frame: Frame) -> None:
         """Keep a frame of a live source for later time steps. Raises MediaError if that exceeds the memory limit.
@@ -96,7 +102,8 @@ class LiveStepSampler(VisualSampler):
         if isinstance(self._layout, ClipLayout):  # the model takes clips
             return
         if self._layout.has_rate:  # sample at a frame rate; otherwise take every n-th frame
-            self._sampled = np.append(self._sampled, locate_sampled_frames(self._timeline, self._layout.push(frame)))
+            selected = self._layout.push(pack_frames([frame]))
+            self._sampled = np.append(self._sampled, locate_sampled_frames(self._timeline, selected))
         elif index % (self.choices.frame_step or 1) == 0:
             self._sampled = np.append(self._sampled, index)
 
@@ -105,14 +112,14 @@ class LiveStepSampler(VisualSampler):
             return self._layout.choose_frames(self.step_grid, self._step)
         return choose_sampled_frames(self.step_grid, self._step, self._sampled)
 
-    def _take_step(self, indices: Indices) -> list[Frame]:
+    def _take_step(self, indices: Indices) -> Chunk[Frame]:
         self._step += 1
         for steps in self._readers:
             steps.append(range(self.num_selected, self.num_selected + len(indices)))
         first_held = self._timeline.count - len(self._held)
         offsets = self.step_grid.clamp_frames(indices) - first_held
         assert offsets[0] >= 0, "a needed frame was released"
-        return [self._held[offset] for offset in offsets]
+        return pack_frames([self._held[offset] for offset in offsets])
 
     def _release_frames(self) -> None:
         """Drop the held frames that no future window can need.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from array import array
 from collections.abc import Iterable
 from dataclasses import dataclass
 from fractions import Fraction
@@ -11,9 +10,11 @@ from typing import Any
 import numpy as np
 
 from ...media import Frame
+from ...media.timeline.tick_ranges import Indices
 from ...settings.lengths import Length
 from ...settings.sampling_choices import SamplingChoices
-from .timeline import EPSILON, FrameTimeline, Indices, StepGrid, round_down, round_up
+from ..chunks import Chunk
+from .timeline import EPSILON, FrameTimeline, StepGrid, round_down, round_up
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -86,11 +87,12 @@ def choose_sampled_frames(grid: StepGrid, step: int, sampled: Any) -> Indices:
     return round_down(sampled[first:stop] if first < stop else np.array([middle]))
 
 
-def locate_sampled_frames(timeline: FrameTimeline, frames: Iterable[Frame]) -> Any:
+def locate_sampled_frames(timeline: FrameTimeline, chunks: Iterable[Chunk[Frame]]) -> Any:
     """Return the sampling time of each frame as a fractional frame number, clamped to that frame's display time."""
-    times = array("d")
-    for frame in frames:
-        times.extend([float(frame.source_seconds), float(frame.seconds)])
-    starts, ticks = timeline.to_positions(times).reshape(-1, 2).T
+    times = [np.zeros((2, 0))]
+    for frames in chunks:
+        sampling_times, _ = frames.times.to_floats()
+        times.append(np.array([[float(frame.source_seconds) for frame in frames.items], sampling_times]))
+    starts, ticks = timeline.to_positions(np.concatenate(times, axis=1))
     # Stay clearly below the next frame number, because `round_down` adds EPSILON.
     return ticks.clip(starts, starts + 1 - 10 * EPSILON)

@@ -24,17 +24,18 @@ from ...media.audio.downmix import MonoSamples
 from ...media.source import TrackMetadata
 from ...media.timeline.frame_rates import round_half_away
 from ...media.timeline.segments import Segment
+from ...media.timeline.tick_ranges import Indices, TickRanges
 from ...media.timeline.windows import AudioWindow
 from ...settings import FeatureSettings, VisualSettings
 from ...settings.lengths import Length
 from ...settings.sampling_choices import SamplingChoices
+from ..chunks import Chunk
 from .audio_sampler import AudioSampler, make_excerpt
 from .audiovisual_sampler import AudioPairing, FrameWithAudio
-from .base import AudioExcerpt, fail_without_pixels, read_samples
+from .base import MAX_PLANNED_FRAMES, AudioExcerpt, plan_frames, read_samples
 from .index_samplers import ListSampler
 from .step_frames import ClipLayout, choose_sampled_frames, locate_sampled_frames
 from .timeline import (
-    Indices,
     StepGrid,
     get_audio_extent,
     trim_codec_padding,
@@ -94,14 +95,18 @@ class FrameStepSampler(VisualStepSampler):
         # The first frame may have appeared just before the time range.
         return np.maximum(positions, self._timeline.to_positions(self.step_grid.start))
 
-    def _sample_without_decoding(self) -> Iterator[Frame]:
-        times = self._timeline.times
-        for index in range(max(0, self._inside.start - 1), self._timeline.count):
-            end = times.start_of(index + 1)
-            yield from self._sampler.push(Frame(times.start_of(index), end, fail_without_pixels))
-            if self._sampler.is_done or (self._has_own_grid and self.segment.ends_by(end)):
+    def _sample_without_decoding(self) -> Iterator[Chunk[Frame]]:
+        timeline, sampler = self._timeline, self._sampler
+        own_end = self.segment.end if self._has_own_grid else None
+        first = max(0, self._inside.start - 1)
+        while first < timeline.count and not sampler.is_done:
+            stops = [timeline.count_before(end) for end in (sampler.needed_until, own_end) if end is not None]
+            stop = max(first + 1, min(first + MAX_PLANNED_FRAMES, timeline.count, *stops))
+            yield from sampler.push(plan_frames(timeline.times, first, stop))
+            if own_end is not None and timeline.start_of(stop) >= own_end:
                 break
-        yield from self._sampler.finish()
+            first = stop
+        yield from sampler.finish()
 
 
 class ClipStepSampler(VisualStepSampler):
@@ -158,9 +163,11 @@ class AudioVisualStepSampler(AudioPairing, ClipStepSampler):
         for step in range(self.step_grid.count):
             yield self._items[0].searchsorted(self._get_step_samples(step)).tolist()
 
-    def _retime(self, frame: Frame, item: int) -> Frame:
-        start = Fraction(int(self._items[0, item]), self.resampler.rate)
-        return frame.retimed(start, start + 1 / self.fps)
+    def _retime(self, frames: Chunk[Frame], positions: range) -> Chunk[Frame]:
+        starts = self._items[0, positions].tolist()
+        length = self.resampler.rate / self.fps
+        ends = [start + length for start in starts]
+        return frames.with_times(TickRanges.from_ticks(starts, ends, self.resampler.rate))
 
     def _pop_frame(self) -> FrameWithAudio:
         frame = super()._pop_frame()

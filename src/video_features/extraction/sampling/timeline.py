@@ -28,12 +28,11 @@ from ...media.containers.scan_cache import cached_scan, is_cacheable
 from ...media.seeking.regular_packets import get_regular_index, predict_frame_times
 from ...media.timeline.frame_ranges import FrameRange
 from ...media.timeline.segments import Segment
+from ...media.timeline.tick_ranges import Indices, TickRanges
 from ...media.timeline.timestamps import FrameTimes
 from ...media.video.video_track import VideoFileTrack
 from ...settings.lengths import Length
 from ...settings.sampling_choices import SamplingChoices
-
-Indices = npt.NDArray[np.intp]
 
 # A tolerance in seconds or frames. It exceeds float64's error in a day of video, and is below any timestamp unit.
 EPSILON = 1e-8
@@ -100,6 +99,10 @@ class FrameTimeline:
     def count_before(self, seconds: Fraction) -> int:
         """Return how many frames start before a time."""
         return int(self._edges[:-1].searchsorted(float(seconds) - EPSILON))
+
+    def number_frames(self, times: TickRanges) -> Indices:
+        """Return the numbers `first:stop` of the frames that start in each time range, as an array (2, n)."""
+        return self._edges[:-1].searchsorted(times.to_floats() - EPSILON)
 
     def find_frames(self, segment: Segment) -> range:
         """Return the frame numbers in a time range. If there are none, return the frame displayed at its start."""

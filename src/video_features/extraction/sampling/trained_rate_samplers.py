@@ -23,6 +23,7 @@ from ...errors import MediaError, pluralize
 from ...media import Frame
 from ...runtimes.memory_budget import get_memory_budget
 from ...settings import VisualSettings
+from ..chunks import Chunk
 from .frame_sampler import FrameSampler
 from .index_samplers import StrideSampler
 from .timeline import FrameTimeline
@@ -101,7 +102,8 @@ class LiveTrainedRateSampler(TrainedRateSampler):
     def __init__(self, settings: VisualSettings, frames: FrameSource, *, required: int, limit: int) -> None:
         super().__init__(settings, frames, required=required, limit=limit)
         self._stride = self._usual_step
-        self._waiting: list[Frame] = []
+        self._waiting: list[Chunk[Frame]] = []
+        self._num_waiting = 0
         self._has_chosen_stride = False
 
     def count_frames_now(self) -> None:
@@ -115,21 +117,22 @@ class LiveTrainedRateSampler(TrainedRateSampler):
         super().release()
         self._waiting = []
 
-    def _take(self, frame: Frame, sample: Frame) -> Iterator[Frame]:
-        self._waiting.append(frame)
-        rgb_bytes = 3 * math.prod(frame.size or ())
-        exceeds_memory = len(self._waiting) * rgb_bytes > get_memory_budget().limit
-        if self._has_chosen_stride or self._fills_clip(len(self._waiting)) or exceeds_memory:
+    def _take(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
+        self._waiting.append(frames)
+        self._num_waiting += len(frames)
+        rgb_bytes = 3 * math.prod(frames.items[-1].size or ())
+        exceeds_memory = self._num_waiting * rgb_bytes > get_memory_budget().limit
+        if self._has_chosen_stride or self._fills_clip(self._num_waiting) or exceeds_memory:
             yield from self._take_waiting()
 
-    def _select_remaining(self) -> Iterator[Frame]:
+    def _select_remaining(self) -> Iterator[Chunk[Frame]]:
         if not self._has_chosen_stride:
-            self._stride = self._choose_stride(len(self._waiting))
+            self._stride = self._choose_stride(self._num_waiting)
             yield from self._take_waiting()
         yield from super()._select_remaining()
 
-    def _take_waiting(self) -> Iterator[Frame]:
+    def _take_waiting(self) -> Iterator[Chunk[Frame]]:
         self._has_chosen_stride = True
         waiting, self._waiting = self._waiting, []
-        for frame in waiting:
-            yield from super()._take(frame, frame)
+        for frames in waiting:
+            yield from super()._take(frames)

@@ -1,4 +1,9 @@
-"""The base class of frame samplers. It handles time ranges, timestamp gaps, `box` and `min_change`."""
+"""The base class of frame samplers. It handles time ranges, timestamp gaps, `box` and `min_change`.
+
+A chunk of decoded frames passes through these steps. Only the third differs between samplers:
+
+    fill losses → split at gaps → select rows and set their times → limit → reframe → drop unchanged frames
+"""
 
 from __future__ import annotations
 
@@ -6,7 +11,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from itertools import islice
+from typing import NamedTuple
 
 from ...errors import MediaError, pluralize
 from ...media import Frame, FramePredicate, FrameTrack
@@ -15,7 +20,7 @@ from ...media.rendering.box import Box, crop_to_box
 from ...media.seeking.frame_spacing import estimate_frame_start
 from ...media.seeking.seek import SEEKABLE_FORMATS
 from ...media.source import ExactPredicate
-from ...media.timeline.frame_ranges import FrameRange, RangePosition
+from ...media.timeline.frame_ranges import FrameRange
 from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.segments import Segment, format_seconds
 from ...media.timeline.timestamps import FrameTimes, GapFinder, TimestampFaults
@@ -24,6 +29,7 @@ from ...messages import AnyHint, Hint, to_message
 from ...settings import ClipSettings, VisualSettings
 from ...settings.sampling_choices import SamplingChoices
 from ...settings.visual_settings import has_clip_total
+from ..chunks import Chunk, iter_packed, unpack_frames
 from ..preprocessing.image_transform import pad_to_square, reverse_channels
 from .base import Sampler
 from .change_filter import ChangeFilter
@@ -49,6 +55,13 @@ class FrameSource:
     segment: Segment | None = None
     read_frame_times: Callable[[], FrameTimes] | None = None
     has_own_grid: bool = False
+
+
+class FrameRun(NamedTuple):
+    """Frames without a gap between them. If a skipped gap follows, the last frame ends before it."""
+
+    frames: Chunk[Frame]
+    gap_end: Fraction | None = None
 
 
 class VisualSampler(Sampler):
@@ -78,7 +91,8 @@ class VisualSampler(Sampler):
         self._is_full_video = frames.segment is None
         self._read_frame_times = frames.read_frame_times
         self._has_own_grid = frames.has_own_grid
-        self._last: Frame | None = None  # the latest frame that is on screen during the segment
+        self._last: Chunk[Frame] | None = None  # the latest frame that is on screen during the segment
+        self._decoded_end = self.segment.start
         self._limit = limit
         shared = settings.shared
         self._box = shared.box
@@ -141,16 +155,35 @@ class VisualSampler(Sampler):
         """Whether any frame displayed in this time range may be selected. If not, the decoder can skip them all."""
         return True
 
-    def push(self, sample: Frame) -> Iterator[Frame]:
-        if sample.loss is None:
-            yield from self._filter(self._select(sample))
-        else:
-            for frame in self._apply_loss(sample, sample.loss):
-                yield from self._filter(self._select(frame))
-        self.is_done = self._is_last_needed(sample)
+    @property
+    def needed_until(self) -> Fraction | None:
+        end = self._find_earliest_end()
+        if self._limit == sys.maxsize:
+            return end
+        # Go halfway to the limit, because the frames may come faster than on average.
+        halfway = self._decoded_end + (self._limit - self.num_selected) / (self.fps or self.track.fps) / 2
+        return halfway if end is None else min(halfway, end)
+
+    def push(self, sample: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
+        for frames in self._fill_losses(sample):
+            yield from self._filter(self._select(frames))
+        self._decoded_end = sample.times.get_end(-1)
+        self.is_done = self._has_all_frames()
         if self.is_done:
             yield from self._filter(self._select_remaining())
         self.is_done |= self.num_selected == self._limit
+
+    def _fill_losses(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
+        """Split the frames so that each frame before a loss is alone in its chunk, or is repeated to fill the loss."""
+        first = 0
+        for index, frame in enumerate(frames.items):
+            if frame.loss is not None:
+                if first < index:
+                    yield frames[first:index]
+                yield from iter_packed(self._apply_loss(frame, frame.loss))
+                first = index + 1
+        if first < len(frames):
+            yield frames[first:] if first else frames
 
     def _apply_loss(self, frame: Frame, loss: Loss) -> Iterator[Frame]:
         """Yield the frames to sample in place of a frame that lost frames follow. Applies `gaps` to a long loss."""
@@ -185,10 +218,10 @@ class VisualSampler(Sampler):
         overlaps = (min(end, end_seconds) - max(start, seconds) for start, end in self._lost_gaps)
         return 2 * sum(overlap for overlap in overlaps if overlap > 0) > end_seconds - seconds
 
-    def finish(self) -> Iterator[Frame]:
+    def finish(self) -> Iterator[Chunk[Frame]]:
         yield from self._filter(self._select_remaining())
         if self.change_filter is not None:
-            yield from self.change_filter.finish()
+            yield from iter_packed(self.change_filter.finish())
 
     def release(self) -> None:
         self._last = None
@@ -201,45 +234,80 @@ class VisualSampler(Sampler):
             frame = reverse_channels(frame)
         return pad_to_square(frame) if self._pads_to_square else frame
 
-    def _is_last_needed(self, sample: Frame) -> bool:
-        return self.segment.ends_by(sample.end_seconds)
+    def _reframe_all(self, frames: Chunk[Frame]) -> Chunk[Frame]:
+        if self._box is None and not self._is_bgr and not self._pads_to_square:
+            return frames
+        return frames.with_items([self.reframe(frame) for frame in frames.items])
 
-    def _filter(self, frames: Iterator[Frame]) -> Iterator[Frame]:
-        frames = map(self.reframe, self._apply_limit(frames))
-        return frames if self.change_filter is None else self.change_filter.push(frames)
+    def _find_earliest_end(self) -> Fraction | None:
+        """Return a time before which `_has_all_frames` is False."""
+        return self.segment.end
 
-    def _apply_limit(self, frames: Iterator[Frame]) -> Iterator[Frame]:
-        """Count the frames in `num_selected`, and stop at the limit."""
-        for frame in islice(frames, self._limit - self.num_selected):
-            self.num_selected += 1
-            yield frame
+    def _has_all_frames(self) -> bool:
+        return self.segment.ends_by(self._decoded_end)
 
-    def _select(self, sample: Frame) -> Iterator[Frame]:
-        """Yield the frames that are selected once `sample` has been decoded."""
-        end = self._effective_end(sample)
-        if self._locate(sample, end) == RangePosition.INSIDE:
-            start = self.frame_range.effective_start(sample.seconds, end)
-            if sample.loss is not None and sample.loss.is_gap:
-                yield sample.retimed(start, end)
-            else:
-                yield sample if start == sample.seconds else sample.retimed(start, sample.end_seconds)
+    def _filter(self, selected: Iterator[Chunk[Frame]]) -> Iterator[Chunk[Frame]]:
+        """Count the selected frames up to the limit, reframe them, and apply `min_change`."""
+        while self.num_selected < self._limit:
+            frames = next(selected, None)
+            if frames is None:
+                return
+            num_wanted = self._max_selected - self.num_selected
+            if len(frames) > num_wanted:
+                frames = frames[:num_wanted]
+            self.num_selected += len(frames)
+            if self.change_filter is not None:
+                yield from iter_packed(self.change_filter.push(unpack_frames(self._reframe_all(frames))))
+            elif frames:
+                yield self._reframe_all(frames)
 
-    def _select_remaining(self) -> Iterator[Frame]:
+    @property
+    def _max_selected(self) -> int:
+        return self._limit
+
+    def _select(self, frames: Chunk[Frame]) -> Iterator[Chunk[Frame]]:
+        """Yield the frames that are selected once these frames have been decoded."""
+        for run in self._split_at_gaps(frames):
+            inside = self._take_inside(run.frames)
+            loss = run.frames.items[-1].loss
+            if inside and run.gap_end is not None and not (loss and loss.is_gap):  # it lasts until the next frame
+                inside = inside.with_times(inside.times.with_end(-1, run.gap_end))
+            yield inside
+
+    def _select_remaining(self) -> Iterator[Chunk[Frame]]:
         """Yield the frames that are selected at the end of the segment."""
         if self._last is not None and not self.num_selected:
             yield self._last
 
-    def _locate(self, sample: Frame, end: Fraction) -> RangePosition:
-        """Return whether a frame is before, inside or after the segment.
+    def _take_inside(self, frames: Chunk[Frame]) -> Chunk[Frame]:
+        """Return the frames that lie in the segment."""
+        if self._is_full_video:
+            return frames
+        inside = self._locate(frames)
+        frames = frames[inside.start : inside.stop]
+        return self._trim_start(frames) if frames else frames
 
-        A frame that is on screen during the segment is kept in `_last`, unless the whole video is sampled.
+    def _locate(self, frames: Chunk[Frame]) -> range:
+        """Return the rows that lie in the segment.
+
+        The latest frame that is on screen during the segment is kept in `_last`, unless the whole video is sampled.
         """
-        position = self.frame_range.position(sample.seconds, end)
-        start = self.frame_range.effective_start(sample.seconds, end)
-        is_on_screen = position == RangePosition.INSIDE or (position == RangePosition.BEFORE and start < end)
-        if is_on_screen and not self._is_full_video:
-            self._last = sample.retimed(start, end)
-        return position
+        if self._is_full_video:
+            return range(len(frames))
+        inside = self.frame_range.find_frames(frames.times)
+        if inside.stop:
+            last = self._trim_start(frames[inside.stop - 1 : inside.stop])
+            if inside or last.times.starts[0] < last.times.ends[0]:
+                self._last = last
+        return inside
+
+    def _trim_start(self, frames: Chunk[Frame]) -> Chunk[Frame]:
+        """If the first frame was already on screen when the segment started, let it start with the segment."""
+        start = frames.times.get_start(0)
+        if start >= self.segment.start:
+            return frames
+        start = self.frame_range.effective_start(start, frames.times.get_end(0))
+        return frames.with_times(frames.times.with_start(0, start))
 
     def expected_count(self) -> int:
         return min(self._expected_without_limit(), self._limit)
@@ -295,27 +363,45 @@ class VisualSampler(Sampler):
         has_gap = getattr(self.track, "has_gap", None)
         return None if has_gap is None else GapFinder(self.track.fps, has_gap)
 
-    def _effective_end(self, frame: Frame) -> Fraction:
-        """Return the end time of a frame, applying the setting `gaps` if a timestamp gap follows the frame.
-
-        "skip" ends the frame before the gap, "hold" extends it across the gap, and "fail" raises MediaError.
-        """
-        if frame.loss is not None and frame.loss.is_gap and not self._holds_over_losses:
-            return frame.loss.start if self._gaps == "skip" else frame.end_seconds
+    def _split_at_gaps(self, frames: Chunk[Frame]) -> Iterator[FrameRun]:
+        """Split the frames at timestamp gaps, and apply the setting `gaps` to the frame before each gap."""
+        loss = frames.items[0].loss  # such a frame is alone in its chunk
+        if loss is not None and loss.is_gap and not self._holds_over_losses:
+            yield _end_before_gap(frames, loss.start) if self._gaps == "skip" else FrameRun(frames)
+            return
         # A placeholder for many skipped frames would look like a gap.
         if self._gap_finder is None or (isinstance(self.track, VideoFileTrack) and self.track.is_proven_regular):
-            return frame.end_seconds
-        end = self._gap_finder.frame_end(frame.seconds, frame.end_seconds)
-        if end == frame.end_seconds:  # no gap follows
-            return end
+            yield FrameRun(frames)
+            return
+        first = 0
+        for index, end in self._gap_finder.find_gaps(frames.times):
+            if first < index:
+                yield FrameRun(frames[first:index])
+            first = index + 1
+            yield self._apply_gap(frames[index:first], end)
+        if first < len(frames):
+            yield FrameRun(frames[first:])
+
+    def _record_gaps(self, frames: Chunk[Frame]) -> None:
+        """Count the gaps for the warning. Raises MediaError with gaps="fail"."""
+        for _ in self._split_at_gaps(frames):
+            pass
+
+    def _apply_gap(self, frame: Chunk[Frame], end: Fraction) -> FrameRun:
+        """With "skip", end a frame before its gap. "hold" extends it across the gap, and "fail" raises MediaError."""
+        start, gap_end = frame.times.get_start(0), frame.times.get_end(0)
         if self._gaps == "fail":
-            raise _gap_error(frame.seconds, frame.end_seconds)
-        self._gaps_found.add(frame.seconds, frame.end_seconds - frame.seconds)
+            raise _gap_error(start, gap_end)
+        self._gaps_found.add(start, gap_end - start)
         if self._gaps == "hold":
-            return frame.end_seconds
+            return FrameRun(frame)
         if self._requested_fps is not None:
-            self.skipped_gaps.append((end, frame.end_seconds))
-        return end
+            self.skipped_gaps.append((end, gap_end))
+        return _end_before_gap(frame, end)
+
+
+def _end_before_gap(frame: Chunk[Frame], end: Fraction) -> FrameRun:
+    return FrameRun(frame.with_times(frame.times.with_end(0, end)), gap_end=frame.times.get_end(0))
 
 
 def _gap_error(start: Fraction, end: Fraction) -> MediaError:

@@ -22,14 +22,16 @@ from ...media.timeline.frame_ranges import intersect_segments
 from ...media.timeline.frame_rates import as_fraction
 from ...media.timeline.segments import MAX_SECONDS, Segment, format_seconds
 from ...settings.feature_settings import Reduction
+from ..chunks import Chunk
+from ..inference.stream_chain import Inference
 from ..sampling.audio_sampler import AudioSampler
 from ..sampling.audiovisual_sampler import MAX_FRAME_WAIT_SECONDS
 from ..sampling.base import Sampler
 from ..sampling.frame_sampler import FrameSampler
 from ..sampling.visual_sampler import VisualSampler, build_frame_filter
 from ..stream import Stream
-from ..time_steps import TimedEmbedding
-from .segment_processor import Inference, KeyedEmbeddings, SegmentProcessor
+from ..time_steps import EmbeddingChunk, pack_embeddings
+from .segment_processor import KeyedEmbeddings, Sample, SegmentProcessor, get_last_range
 from .temporal_pooling import SegmentPooler
 
 log = logging.getLogger(__name__)
@@ -163,14 +165,21 @@ class MultiSegmentProcessor:
     def is_done(self) -> bool:
         return len(self.sample_counts) == len(self._segmentation.segments)
 
-    def push(self, sample: Frame | AudioChunk) -> KeyedEmbeddings:
-        """Feed a frame or an audio chunk to the segments that it reaches, and yield the embeddings that are ready."""
+    @property
+    def needed_until(self) -> Fraction | None:
+        """A time before which `is_done` is False. None for the end of the source."""
+        segments = [*(active.segment for active in self._active), *self._segmentation.segments[-1:]]
+        ends = [segment.end for segment in segments if segment.end is not None]
+        return max(ends, default=Fraction(0)) if len(ends) == len(segments) else None
+
+    def push(self, sample: Sample) -> KeyedEmbeddings:
+        """Feed frames or audio to the segments that they reach, and yield the embeddings that are ready."""
         segments = self._segmentation.segments
         # If shots are detected while the video is read, the latest segment may have become shorter since it started.
         if self._active and segments[self._num_started - 1] != self._latest:  # a `ShotFollower` has found a cut
             self._latest = segments[self._num_started - 1]
             self._active[-1].shorten(self._latest)
-        while self._num_started < len(segments) and _reaches(sample, segments[self._num_started]):
+        while self._num_started < len(segments) and _reaches(*get_last_range(sample), segments[self._num_started]):
             self._start_next()
         for active in self._active:
             if active.has_ended:
@@ -223,7 +232,6 @@ class MultiSegmentProcessor:
             active.processor.cancel()
 
     def _start_next(self) -> None:
-        self._inference.batcher.wait_for_room()
         self._latest = self._segmentation.segments[self._num_started]
         self._num_started += 1
         sampler = self._segmentation.create_sampler(self._latest)
@@ -242,17 +250,18 @@ class MultiSegmentProcessor:
     def _pop_embeddings(self, active: _ActiveSegment) -> KeyedEmbeddings:
         """Yield a segment's finished embeddings, with its text. Raises MediaError if their shape changes."""
         while active.embeddings:
-            key, embedding = active.embeddings.popleft()
-            first_shape = self._shapes.setdefault(key, embedding.value.shape)
-            if first_shape != embedding.value.shape:
+            key, chunk = active.embeddings.popleft()
+            shape = chunk.items[0].shape
+            if self._shapes.setdefault(key, shape) != shape:
                 raise MediaError(
-                    f"the frame size changes at {format_seconds(embedding.span.seconds)}, and all embeddings of {key} "
-                    "need one size; split the video there"
+                    f"the frame size changes at {format_seconds(chunk.times.get_start(0))}, and all embeddings of "
+                    f"{key} need one size",
+                    hints=[self._inference.size_hint],
                 )
             if self._segmentation.texts is not None and not self._streams[0].has_texts:
-                span = replace(embedding.span, text=self._segmentation.texts[active.segment])
-                embedding = replace(embedding, span=span)
-            yield key, embedding
+                text = self._segmentation.texts[active.segment]
+                chunk = replace(chunk, annotations=[replace(each, text=text) for each in chunk.annotations])
+            yield key, chunk
 
 
 class _ActiveSegment:
@@ -263,12 +272,13 @@ class _ActiveSegment:
         sampler = processor.sampler
         self.processor = processor
         self.segment = sampler.segment
-        self.embeddings: deque[tuple[str, TimedEmbedding]] = deque()
+        self.embeddings: deque[tuple[str, EmbeddingChunk]] = deque()
         self.has_ended = False
         # The embeddings whose time range ends after the latest sample, so that they cannot be clipped yet.
-        self._unclipped: deque[tuple[str, TimedEmbedding]] = deque()
+        self._unclipped: deque[tuple[str, EmbeddingChunk]] = deque()
+        self._is_new = True  # until the first `push`, whose last frame or audio reaches the segment
         self._has_samples = False
-        self._ended_types: set[type] = set()  # `Frame` or `AudioChunk`, once that track has passed the segment's end
+        self._ended_types: set[type] = set()  # `Chunk` or `AudioChunk`, once that track has passed the segment's end
         self._end = self.segment.start  # the end of the samples received so far
         known_ends = [end for end in (self.segment.end, sampler.end_seconds) if end]
         middle = (self.segment.start + min(known_ends, default=0)) / 2
@@ -286,21 +296,37 @@ class _ActiveSegment:
         self.segment = segment
         sampler.set_segment(segment)
 
-    def push(self, sample: Frame | AudioChunk) -> bool:
-        """Feed a frame or an audio chunk to this segment, and return whether the segment needs more samples."""
-        trimmed = _trim_audio(sample, self.segment) if isinstance(sample, AudioChunk) else sample
-        if trimmed is not None and type(sample) not in self._ended_types:
+    def push(self, sample: Sample) -> bool:
+        """Feed frames or audio to this segment, and return whether the segment needs more."""
+        start, end = get_last_range(sample)
+        has_frames = isinstance(sample, Chunk)
+        trimmed = None
+        if type(sample) not in self._ended_types:
+            trimmed = self._trim_frames(sample) if isinstance(sample, Chunk) else _trim_audio(sample, self.segment)
+        self._is_new = False
+        if trimmed is not None:
             self._has_samples = True
             # Track how far the segment has been read. Frames determine this, unless the model takes only audio.
-            if isinstance(sample, Frame) or isinstance(self.processor.sampler, AudioSampler):
-                _, self._end = self.segment.overlap(sample.seconds, sample.end_seconds)
+            if has_frames or isinstance(self.processor.sampler, AudioSampler):
+                _, self._end = self.segment.overlap(*get_last_range(trimmed if has_frames else sample))
             self._add(self.processor.push(trimmed))
-        if self.segment.ends_by(sample.end_seconds):
+        if self.segment.ends_by(end):
             self._ended_types.add(type(sample))  # this track, video or audio, has reached the segment's end
         # Stop waiting for audio once the frames are well past the segment's end.
-        audio_overdue = isinstance(sample, Frame) and self.segment.ends_by(sample.seconds - MAX_FRAME_WAIT_SECONDS)
+        audio_overdue = has_frames and self.segment.ends_by(start - MAX_FRAME_WAIT_SECONDS)
         has_unfinished_track = len(self._ended_types) < len(self.processor.sampler.tracks)
         return has_unfinished_track and not audio_overdue
+
+    def _trim_frames(self, frames: Chunk[Frame]) -> Chunk[Frame]:
+        """Return the frames from the first that reaches the segment to the first that lasts until its end."""
+        times, rows = frames.times, range(len(frames))
+        first = 0
+        if self._is_new:
+            first = bisect_left(rows, True, key=lambda k: _reaches(times.get_start(k), times.get_end(k), self.segment))
+        stop = len(frames)
+        if self.segment.ends_by(times.get_end(-1)):
+            stop = 1 + bisect_left(rows, True, first, key=lambda k: self.segment.ends_by(times.get_end(k)))
+        return frames[first:stop]
 
     def end(self) -> None:
         self.has_ended = True
@@ -318,7 +344,7 @@ class _ActiveSegment:
         for key, pooler in self._poolers.items():
             pooled = pooler.result(self.segment.start, self._end)
             if pooled is not None:
-                self.embeddings.append((key, pooled))
+                self.embeddings += [(key, chunk) for chunk in pack_embeddings([pooled])]
 
     def _add(self, embeddings: KeyedEmbeddings) -> None:
         """Pool the embeddings, or limit their end times to the end of the segment.
@@ -326,20 +352,28 @@ class _ActiveSegment:
         An embedding that extends beyond the samples so far is held back, as the segment's end may not be known yet.
         """
         self._unclipped += embeddings
-        # `_unclipped` is a queue of (key, embedding), and `_end` is the end of the samples received so far.
-        while self._unclipped and (self.has_ended or self._unclipped[0][1].span.end_seconds <= self._end):
-            key, embedding = self._unclipped.popleft()
-            if self._poolers:
-                self._poolers[key].add(embedding, self.segment)
-            else:
-                _, end = self.segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
-                span = replace(embedding.span, end_seconds=end)
-                self.embeddings.append((key, replace(embedding, span=span)))
+        while self._unclipped:
+            key, chunk = self._unclipped[0]
+            count = len(chunk) if self.has_ended else chunk.times.count_ending_by(self._end)
+            if count:
+                self._add_complete(key, chunk[:count])
+            if count < len(chunk):
+                self._unclipped[0] = key, chunk[count:]
+                return
+            self._unclipped.popleft()
+
+    def _add_complete(self, key: str, chunk: EmbeddingChunk) -> None:
+        if self._poolers:
+            self._poolers[key].add(chunk, self.segment)
+        else:
+            clipped = chunk.times.overlap(self.segment.start, self.segment.end)
+            starts = chunk.times.starts * (clipped.timescale // chunk.times.timescale)
+            self.embeddings.append((key, replace(chunk, times=replace(clipped, starts=starts))))
 
 
-def _reaches(sample: Frame | AudioChunk, segment: Segment) -> bool:
+def _reaches(start: Fraction, end: Fraction, segment: Segment) -> bool:
     # The second condition covers a frame of zero duration, which occurs when two frames have the same timestamp.
-    return segment.start < sample.end_seconds or segment.start == sample.seconds
+    return segment.start < end or segment.start <= start
 
 
 def _trim_audio(sample: AudioChunk, segment: Segment) -> AudioChunk | None:

@@ -11,13 +11,15 @@ from __future__ import annotations
 
 import copy
 import logging
+import math
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable
 from fractions import Fraction
 from functools import cached_property
 
 from ...errors import MediaError
-from ...media import AudioChunk, Frame, MediaSource
+from ...media import Frame, MediaSource
 from ...media.timeline.segments import Segment
 from ...media.timeline.shot_boundaries import ShotTracker
 from ...media.video.video_track import VideoFileTrack
@@ -25,6 +27,7 @@ from ...messages import Hint, Message
 from ...results import Features
 from ...results.vectors import SHOTS
 from ...runtimes.memory_budget import MemoryReservation, format_gigabytes, get_memory_budget
+from ..chunks import Chunk, iter_packed, pack_frames
 from ..pipelines.feature_pipeline import FeaturePipeline
 from .segmentation import clip_segments, to_segment
 
@@ -66,36 +69,38 @@ class ShotFollower:
         """Add pipelines that were created with this follower as the `shots` argument."""
         assert self._detector is not None and self.track is not None
         self.pipelines += pipelines
-        self._detector.on_frame = self._hold
+        self._detector.on_frames = self._hold
 
     def finish(self, shots: Features, on_progress: Callable[[float], object] = lambda _: None) -> None:
         """Given the detector's result, push the remaining frames and end the pipelines. The source must be open."""
         self.segments[:] = self._to_segments(*zip(shots.start_seconds, shots.end_seconds, strict=True))
         if self._has_overflowed:
             self._decode_remainder(on_progress)
-        while self._held:
-            self._push(self._held.popleft()[0])
+        self._release(len(self._held))
         for pipeline in self.pipelines:
             pipeline.end()
 
-    def _hold(self, frame: Frame) -> None:
-        """Pass on the held frames whose shot is now known, and hold `frame`. If too many are held, drop them all."""
+    def _hold(self, frames: Chunk[Frame]) -> None:
+        """Pass on the held frames whose shot is now known, and hold `frames`. If too many are held, drop them all."""
         if self._has_overflowed:  # `finish` will decode the frames again
             return
         self._update_segments()
         # `_held` has (frame, memory reservation) pairs, oldest first. Shots are known up to `_released_until`.
-        while self._held and self._held[0][0].end_seconds < self._released_until:
-            self._push(self._held.popleft()[0])
-        height, width = frame.size or (0, 0)
-        frame_bytes = height * width * BYTES_PER_PIXEL
+        self._release(bisect_left(self._held, self._released_until, key=lambda held: held[0].end_seconds))
         budget = get_memory_budget()
-        if len(self._held) < MAX_HELD_FRAMES and len(self._held) * frame_bytes < budget.limit:
+        for frame in frames.items:
+            frame_bytes = math.prod(frame.size or (0,)) * BYTES_PER_PIXEL
+            if len(self._held) >= MAX_HELD_FRAMES or len(self._held) * frame_bytes >= budget.limit:
+                log.info("Decoding a video twice: shot detection fell too far behind, as in a very long dissolve")
+                self._has_overflowed = True
+                self._held.clear()
+                return
             # Hold a copy. The original may cache its RGB conversion, which would take much more memory.
             self._held.append((copy.copy(frame), budget.reserve(frame_bytes)))
-        else:
-            log.info("Decoding a video twice: shot detection fell too far behind, as in a very long dissolve")
-            self._has_overflowed = True
-            self._held.clear()
+
+    def _release(self, count: int) -> None:
+        for frames in iter_packed(self._held.popleft()[0] for _ in range(count)):
+            self._push(frames)
 
     def _update_segments(self) -> None:
         """Append the shots that the detector has confirmed, and the shot that is still open, to `segments`."""
@@ -122,15 +127,19 @@ class ShotFollower:
         assert self.track is not None
         reported_seconds = 0
         for _, sample in self._source.samples([self.track]):
-            if isinstance(sample, MediaError) or sample.end_seconds >= self._released_until:
+            if isinstance(sample, MediaError):
                 self._push(sample)
-            if isinstance(sample, MediaError) or (self.segments and self.segments[-1].ends_by(sample.end_seconds)):
+                return
+            assert isinstance(sample, Frame)
+            if sample.end_seconds >= self._released_until:
+                self._push(pack_frames([sample]))
+            if self.segments and self.segments[-1].ends_by(sample.end_seconds):
                 return
             if sample.seconds >= reported_seconds + 1:
                 reported_seconds = int(sample.seconds)
                 on_progress(reported_seconds)
 
-    def _push(self, sample: Frame | AudioChunk | MediaError) -> None:
+    def _push(self, sample: Chunk[Frame] | MediaError) -> None:
         for pipeline in self.pipelines:
             # Do not check `is_done`: it means only that the shots known so far have ended, and more shots may follow.
             if pipeline.error is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -13,6 +14,7 @@ import numpy as np
 from ...errors import MediaError
 from ...media.timeline.frame_ranges import ROUNDING_SECONDS
 from ...media.timeline.segments import Segment
+from ...media.timeline.tick_ranges import TickRanges
 from ...runtimes.base import Array
 from ...settings.feature_settings import Reduction
 from ..predictions.class_scores import ClassScoresMean
@@ -20,7 +22,10 @@ from ..predictions.zero_shot import to_unit_length
 from ..sampling.base import Sampler
 from ..sampling.timeline import StepGrid
 from ..stream import Stream
-from ..time_steps import EmbeddingSpan, OverlapJoiner, TimedEmbedding
+from ..time_steps import EmbeddingChunk, OverlapJoiner, TimedEmbedding, pack_embeddings
+
+WHOLE_VIDEO = Segment()
+MIN_WEIGHT = float(ROUNDING_SECONDS)  # of a time step without a duration
 
 
 class SegmentPooler:
@@ -36,38 +41,42 @@ class SegmentPooler:
         self._middle = middle
         self._takes_mean = reduction == "mean"
         self._nearest: TimedEmbedding | None = None
+        self._nearest_distance = Fraction(0)  # from the middle
         self._sum: Array = np.zeros(())
         self._total_weight = 0.0
         self._mean_scores = ClassScoresMean()
         self._padding = 0
 
-    def add(self, embedding: TimedEmbedding, segment: Segment) -> None:
-        """Add an embedding to the weighted sum, and remember it if it is the nearest to the middle so far."""
-        if self._nearest is None:
-            self._nearest = embedding
-        else:
-            self._nearest = min(self._nearest, embedding, key=self._distance_from_middle)
-        weight = 1.0
+    def add(self, embeddings: EmbeddingChunk, segment: Segment) -> None:
+        """Add embeddings to the weighted sum, and remember the one that is nearest to the middle so far."""
+        row, distance = self._find_nearest(embeddings.times)
+        if self._nearest is None or distance < self._nearest_distance:
+            self._nearest, self._nearest_distance = embeddings.get_row(row), distance
+        weights = [1.0] * len(embeddings)
         if self._weigh_by_duration:
-            start, end = segment.overlap(embedding.span.seconds, embedding.span.end_seconds)
-            weight = float(max(end - start, ROUNDING_SECONDS))  # never zero
-        self._sum = self._sum + np.multiply(embedding.value, weight, dtype=np.float64)
-        self._total_weight += weight
-        self._padding += embedding.span.padding
-        if embedding.span.scores is not None:
-            self._mean_scores.add(embedding.span.scores, weight)
+            durations = embeddings.times.overlap(segment.start, segment.end).list_durations()
+            weights = [max(duration, MIN_WEIGHT) for duration in durations]
+        for value, weight, annotation in zip(embeddings.items, weights, embeddings.annotations, strict=True):
+            self._sum = self._sum + np.multiply(value, weight, dtype=np.float64)
+            self._total_weight += weight
+            if annotation.scores is not None:
+                self._mean_scores.add(annotation.scores, weight)
+        self._padding += sum(embeddings.padding.tolist())
 
-    def _distance_from_middle(self, embedding: TimedEmbedding) -> Fraction:
-        start, end = embedding.span.seconds, embedding.span.end_seconds
+    def _find_nearest(self, steps: TickRanges) -> tuple[int, Fraction]:
+        """Return the row of the first step that is nearest to the middle, and a measure of its distance."""
+        times, middle = steps.fit(self._middle)
         if self._weigh_by_duration:
-            return max(start - self._middle, self._middle - end)  # negative for the step that covers the middle
-        return abs((start + end) / 2 - self._middle)
+            distances = np.maximum(times.starts - middle, middle - times.ends)  # negative if a step covers the middle
+        else:
+            distances = abs(times.starts + times.ends - 2 * middle)
+        row = int(distances.argmin())
+        return row, Fraction(distances[row], times.timescale)
 
     def result(self, start: Fraction, end: Fraction) -> TimedEmbedding | None:
         if self._nearest is None:
             return None
-        nearest = self._nearest.span
-        span = EmbeddingSpan(start, end, nearest.padding, nearest.classes, nearest.text, loss=nearest.loss)
+        span = replace(self._nearest.span, seconds=start, end_seconds=end, language="", scores=None)
         if not self._takes_mean:
             return TimedEmbedding(span, self._nearest.value)
         value = (self._sum / self._total_weight).astype(np.float32)
@@ -77,7 +86,7 @@ class SegmentPooler:
 
 
 class StepPooler:
-    """Averages a model's outputs into one embedding per time step of `every` or `steps`. Implements `StepJoiner`.
+    """Averages a model's outputs into one embedding per time step of `every` or `steps`.
 
     Windows may overlap. Each output is computed once, and added to the running sum of every step that uses it.
     """
@@ -93,44 +102,52 @@ class StepPooler:
         self._num_opened = 0
         self._index = 0  # the index of the next output
 
-    def push(self, output: TimedEmbedding) -> Iterator[TimedEmbedding]:
-        """Add the model's next output to every step that uses it, and yield the steps that are now complete.
+    def push(self, outputs: EmbeddingChunk) -> Iterator[TimedEmbedding]:
+        """Add the model's next outputs to every step that uses them, and yield the steps that are now complete.
 
-        Each time step averages several outputs, which are numbered in order: `_index` is this output's number. `_next`
-        has the output numbers that the next time step needs, and `_open` has the steps that are being averaged.
+        Each time step averages several outputs, which are numbered in order: `_index` is the next output's number.
+        `_next` has the output numbers that the next time step needs, and `_open` has the steps that are being averaged.
         """
+        first = self._index
+        self._index += len(outputs)
         if not self._next:
             self._next = next(self._upcoming, ())
-        while self._next and self._next[0] <= self._index:  # open each step whose first output has arrived
+        while self._next and self._next[0] < self._index:  # open each step whose first output has arrived
             self._open.append(_OpenStep(self._stream, self._grid, self._num_opened, self._next))
             self._num_opened += 1
             self._next = next(self._upcoming, ())
         for step in self._open:
-            step.add(self._index, output)
-        self._index += 1
+            step.add(first, outputs)
         while self._open and not self._open[0].missing:
             yield self._open.popleft().finish()
 
-    def finish(self) -> Iterator[TimedEmbedding]:
+    def check_complete(self) -> None:
         if self._open or self._num_opened < self._grid.count:
             raise MediaError("some time steps have no frames, although the file lists them", hints=["is it damaged?"])
-        return iter(())
 
 
 class _OpenStep:
     """A time step that is being averaged. `missing` has the indices of the model outputs that it still needs."""
 
     def __init__(self, stream: Stream, grid: StepGrid, step: int, indices: Sequence[int]) -> None:
-        self.missing = deque(indices)
+        self.missing = indices
         self._times = grid.get_start(step), grid.get_start(step + 1)
         middle = Fraction(sum(grid.locate_seconds(step)) / 2)
         self._pooler = SegmentPooler(stream, middle, "mean", weigh_by_duration=False)
         self._joiner = None if stream.steps is None else OverlapJoiner()
 
-    def add(self, index: int, output: TimedEmbedding) -> None:
-        while self.missing and self.missing[0] == index:
-            self.missing.popleft()
-            self._pool([output] if self._joiner is None else self._joiner.push(output))
+    def add(self, first: int, outputs: EmbeddingChunk) -> None:
+        """Take what this step needs of the outputs, whose numbers start at `first`."""
+        count = bisect_left(self.missing, first + len(outputs))
+        if not count:
+            return
+        used = outputs[[index - first for index in self.missing[:count]]]
+        self.missing = self.missing[count:]
+        if self._joiner is None:
+            self._pooler.add(used, WHOLE_VIDEO)
+        else:
+            for window in used.list_rows():
+                self._pool(self._joiner.push(window))
 
     def finish(self) -> TimedEmbedding:
         if self._joiner is not None:
@@ -140,5 +157,5 @@ class _OpenStep:
         return TimedEmbedding(replace(mean.span, padding=0), mean.value)
 
     def _pool(self, embeddings: Iterable[TimedEmbedding]) -> None:
-        for embedding in embeddings:
-            self._pooler.add(embedding, Segment())
+        for chunk in pack_embeddings(embeddings):
+            self._pooler.add(chunk, WHOLE_VIDEO)

@@ -86,11 +86,11 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
         self.has_read_all_packets = False  # if True, only the buffered samples and the final checks remain
         self.is_salvaged = False  # True once more was lost than the limits allow
         self._skipped_seconds = Fraction(0)  # in AVI: by how much the times have become early
-        self._start_ticks = container.start_ticks(stream)
+        self.start_ticks = container.start_ticks(stream)
         self._error: Exception | None = None  # the first error after the last decoded sample
         self._failed_pts: int | None = None  # the PTS of the packet that caused the error
-        self._latest_pts = self._start_ticks  # of the packet that is displayed last so far
-        self._last_tick = self._start_ticks  # the end of that packet
+        self._latest_pts = self.start_ticks  # of the packet that is displayed last so far
+        self._last_tick = self.start_ticks  # the end of that packet
         self._last_packet: Packet[Stream] | None = None
         self._read_failed = False  # the file could not be read to its end
         self._has_timestamps = True  # False if the file has none and FFmpeg generates them
@@ -101,7 +101,7 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
         start = self.container.get_first_pts(self.stream)
         # If the container has no start, the stream's start is FFmpeg's guess. In Matroska with B-frames, that guess is
         # a few frames late, which can be many seconds in a slideshow.
-        return Fraction(0) if start is None or self.container.handle.start_time is None else self._to_seconds(start)
+        return Fraction(0) if start is None or self.container.handle.start_time is None else self.to_seconds(start)
 
     @property
     def end_seconds(self) -> Fraction | None:
@@ -220,7 +220,7 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
             return
         seconds = estimate_skipped_seconds(self.stream, skipped)
         if seconds:
-            start = self._to_seconds(skipped.after.ticks) + self._skipped_seconds
+            start = self.to_seconds(skipped.after.ticks) + self._skipped_seconds
             lost = LostRange(self.kind, start, start + seconds, moves_later_times=True)
             self.container.warnings.lost_ranges.add(lost)
             self._skipped_seconds += seconds
@@ -232,7 +232,8 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
         self.container.live_faults.report(kind, self.decoded_until or Fraction(0), detail)
 
     def _decode_packet(self, packet: Packet[Stream]) -> Iterable[Any]:
-        yield from self.decoder.decode(packet)
+        frames: list[Any] = self.decoder.decode(packet)
+        return frames
 
     def _raise_if_encrypted(self, packet: Packet[Stream]) -> Iterator[S]:
         """If the packet is encrypted, yield the samples before it and raise MediaError."""
@@ -301,7 +302,7 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
         last = self._last_packet
         if last is None or not last.is_corrupt or file_end != self._packets_end:
             return file_end
-        return self._to_seconds(self._latest_pts)
+        return self.to_seconds(self._latest_pts)
 
     def _warn_about_unfilled_end(self, share: float) -> None:
         self.warn_about_loss(
@@ -376,7 +377,7 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
         if ticks is not None and self._failed_pts is not None and ticks < self._failed_pts:
             return  # decoders delay their output: this sample comes from a packet before the one that failed
         loss_start = self.start_seconds if self.decoded_until is None else self.decoded_until
-        loss_end = self._packets_end if ticks is None else self._to_seconds(ticks)
+        loss_end = self._packets_end if ticks is None else self.to_seconds(ticks)
         if self._is_loss_normal and loss_end - loss_start <= MAX_LOST_SECONDS:
             self._skip_loss(loss_start, loss_end)
         else:
@@ -417,17 +418,17 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
     @property
     def _packets_end(self) -> Fraction:
         """The end of the packets that have been read, in seconds, whether or not they could be decoded."""
-        return self._to_seconds(self._last_tick)
+        return self.to_seconds(self._last_tick)
 
-    def _to_seconds(self, ticks: int) -> Fraction:
-        return (ticks - self._start_ticks) * self._time_base
+    def to_seconds(self, ticks: int) -> Fraction:
+        return (ticks - self.start_ticks) * self.time_base
 
     @cached_property
-    def _time_base(self) -> Fraction:
+    def time_base(self) -> Fraction:
         return get_time_base(self.stream)
 
-    def _to_samples(self, decoded: Any) -> Iterator[S]:
-        """Yield the samples that become complete with one of PyAV's decoded frames."""
+    def _to_samples(self, decoded: Any) -> Iterable[S]:
+        """Return the samples that become complete with one of PyAV's decoded frames."""
         raise NotImplementedError
 
     def _flush(self) -> Iterator[S]:

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
@@ -19,7 +18,7 @@ from ..checks.low_bit_depth import check_peaks
 from ..checks.unsupported_colors import check_colors
 from ..containers.container import Container, get_same_stream, once_per_stream
 from ..containers.ffmpeg_calls import HAS_FFMPEG_9_1
-from ..source import RGB, DecodedFrame, Frame, HdrColors, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
+from ..source import RGB, DecodedFrame, Frame, HdrColors, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import (
     HeifAlpha,
     decode_first_frame,
@@ -58,11 +57,21 @@ SIMD_PIXELS = 16  # FFmpeg converts this many pixels at once
 ALIGNED_PIXELS = 64  # a crop at a multiple of this keeps all planes aligned in memory
 
 
-class Neighbors(NamedTuple):
-    """The frames before and after a frame, which deinterlacing needs. None at either end of the video."""
+# The frames before and after a frame, which deinterlacing needs. None at either end of the video.
+Neighbors = tuple[VideoFrame | None, VideoFrame | None]
+NO_NEIGHBORS: Neighbors = None, None
 
-    previous: VideoFrame | None = None
-    following: VideoFrame | None = None
+
+class Rendering(NamedTuple):
+    """What a run of frames with the same `plan` has in common."""
+
+    plan: RenderPlan
+    stored_size: tuple[int, int]  # width and height after cropping
+    shape: tuple[int, int]  # height and width as displayed
+    has_filters: bool  # that change the decoded frame before its conversion
+    has_planes: bool  # see `get_yuv_planes`
+    has_regions: bool
+    has_draft: bool
 
 
 class FrameConverter:
@@ -89,6 +98,7 @@ class FrameConverter:
         # their FFmpeg worker threads, which do not exist after a fork.
         self._reformatters: deque[VideoReformatter] = deque()
         leak_after_fork(self._reformatters)
+        self._rendering: Rendering | None = None  # of the latest frame
         self._heif_alpha: HeifAlpha | None = None
         self.needs_alpha_decoder = False
         self._uses_alpha = options.background is not None
@@ -125,58 +135,35 @@ class FrameConverter:
             return True
         return np.array_equal(self._convert(decoded, "rgb24", plan), other._convert(decoded, "rgb24", plan))
 
-    def to_lazy_frame(self, decoded: VideoFrame, neighbors: Neighbors) -> LazyFrame:
+    def wrap(self, decoded: VideoFrame, neighbors: Neighbors) -> DecodedPixels:
         """Wrap a frame so that any thread can later get it as RGB, as YUV planes for a GPU, or unconverted."""
         plan = self.planner.plan(decoded)
-        self._applied_corrections.update(self.planner.corrections)
-        if self._options.background is not None and self.may_composite(decoded):
-            self._applied_corrections.add("background")
+        if self._rendering is None or self._rendering.plan is not plan:
+            self._rendering = self.describe_rendering(decoded, plan)
+            self._applied_corrections.update(self.planner.corrections)
+            if self._options.background is not None and self.may_composite(decoded):
+                self._applied_corrections.add("background")
         alpha = None if self._heif_alpha is None else self._heif_alpha.get_frame(decoded)
-        get_pixels = self._defer_filters(decoded, neighbors, plan)
-        pixels = self._wrap(decoded, get_pixels, alpha, plan)
-        if not plan.deinterlaces:
-            return pixels
+        return DecodedPixels(self, self._rendering, decoded, neighbors if plan.deinterlaces else NO_NEIGHBORS, alpha)
 
-        def wrap_fields() -> LazyFrame:
-            interlaced = plan._replace(deinterlaces=False)
-            return self._wrap(decoded, self._defer_filters(decoded, neighbors, interlaced), alpha, interlaced)
-
-        return replace(pixels, with_fields=wrap_fields)
-
-    def _wrap(
-        self, decoded: VideoFrame, get_pixels: Callable[[], VideoFrame], alpha: VideoFrame | None, plan: RenderPlan
-    ) -> LazyFrame:
-        """`get_pixels` returns `decoded` after deinterlacing and cropping. `alpha` is a separate alpha channel."""
+    def describe_rendering(self, decoded: VideoFrame, plan: RenderPlan) -> Rendering:
         stored_size = get_cropped_size(decoded, plan.margins)
         width, height = plan.size or stored_size
         is_transposed, _ = plan.orientation
-        shape = (width, height) if is_transposed else (height, width)
-        needs_cpu = plan.maps_tones or alpha is not None
         # Compositing looks at the whole alpha channel. `bit_depth` rescales a frame in place, and so only once.
         is_divisible = not self.may_composite(decoded) and self._options.bit_depth is None
-        has_regions = is_divisible and (plan.maps_tones or _can_convert_in_parts(decoded, plan))
-
-        def render_region(rows: slice, columns: slice) -> RGB:
-            stored_region = to_stored_region(rows, columns, shape, plan.orientation)
-            return _orient(self._render_region(frame_to_cpu(get_pixels()), plan, *stored_region), plan.orientation)
-
-        def wrap_draft(final_shape: tuple[int, int]) -> LazyFrame | None:
-            draft_plan = plan_draft(plan, (width, height), stored_size, final_shape)
-            return None if draft_plan is None else self._wrap(decoded, get_pixels, alpha, draft_plan)
-
-        return LazyFrame(
-            to_rgb=lambda: self._render(frame_to_cpu(get_pixels()), plan, alpha),
-            planes=lambda: None if needs_cpu else get_yuv_planes(get_pixels(), plan),
-            decoded=lambda: self._to_decoded(frame_to_cpu(get_pixels()), plan, alpha),
-            is_transposed=is_transposed,
-            is_tone_mapped=plan.maps_tones,
-            shape=shape,
-            region=render_region if has_regions else None,
-            draft=wrap_draft if is_divisible and plan.has_draft else None,
+        return Rendering(
+            plan,
+            stored_size,
+            shape=(width, height) if is_transposed else (height, width),
+            has_filters=plan.deinterlaces or plan.margins != NO_MARGINS or plan.field_order is not None,
+            has_planes=not plan.maps_tones and self._heif_alpha is None,
+            has_regions=is_divisible and (plan.maps_tones or _can_convert_in_parts(decoded, plan)),
+            has_draft=is_divisible and plan.has_draft,
         )
 
-    def _to_decoded(self, pixels: VideoFrame, plan: RenderPlan, alpha: VideoFrame | None) -> DecodedFrame | None:
-        """Return None for a frame that has to be composited, which only `_render` does."""
+    def to_decoded(self, pixels: VideoFrame, plan: RenderPlan, alpha: VideoFrame | None) -> DecodedFrame | None:
+        """Return None for a frame that has to be composited, which only `render` does."""
         if self.may_composite(pixels):
             opacity = self._read_alpha(pixels, plan, alpha)
             if opacity is not None and opacity.min() < MIN_OPAQUE_ALPHA:
@@ -184,13 +171,11 @@ class FrameConverter:
         hdr_colors = HdrColors(plan.matrix, plan.tags) if plan.tags.is_hdr or plan.maps_tones else None
         return DecodedFrame(pixels, *plan.orientation, hdr_colors, plan.pixel_aspect)
 
-    def _defer_filters(self, decoded: VideoFrame, neighbors: Neighbors, plan: RenderPlan) -> Callable[[], VideoFrame]:
-        """Return a function that deinterlaces and crops the frame once, so that unused frames cost nothing."""
+    def apply_filters(self, decoded: VideoFrame, neighbors: Neighbors, plan: RenderPlan) -> VideoFrame:
+        """Deinterlace and crop a frame."""
         if plan.deinterlaces:
-            return cache(lambda: self._crop(self._deinterlace(decoded, neighbors, plan), plan))
-        if plan.margins != NO_MARGINS or plan.field_order is not None:
-            return cache(lambda: self._crop(self._mark_fields(decoded, plan), plan))
-        return lambda: decoded
+            return self._crop(self._deinterlace(decoded, neighbors, plan), plan)
+        return self._crop(self._mark_fields(decoded, plan), plan)
 
     def _deinterlace(self, decoded: VideoFrame, neighbors: Neighbors, plan: RenderPlan) -> VideoFrame:
         previous, following = (None if frame is None else self._mark_fields(frame, plan) for frame in neighbors)
@@ -205,7 +190,7 @@ class FrameConverter:
     def _crop(self, decoded: VideoFrame, plan: RenderPlan) -> VideoFrame:
         return decoded if plan.margins == NO_MARGINS else self._cropper.crop(frame_to_cpu(decoded), plan.margins)
 
-    def _render(self, decoded: VideoFrame, plan: RenderPlan, separate_alpha: VideoFrame | None) -> RGB:
+    def render(self, decoded: VideoFrame, plan: RenderPlan, separate_alpha: VideoFrame | None) -> RGB:
         """Return a cropped frame as it is displayed: with size, bit depth, tone mapping, background and rotation."""
         self._prepare_16_bits(decoded, plan)
         if plan.maps_tones:
@@ -226,8 +211,8 @@ class FrameConverter:
             return self._convert(decoded, "rgba", plan)[..., 3]
         return None
 
-    def _render_region(self, decoded: VideoFrame, plan: RenderPlan, rows: slice, columns: slice) -> RGB:
-        """Return a region of an opaque frame before rotation, with the values that `_render` gives it."""
+    def render_region(self, decoded: VideoFrame, plan: RenderPlan, rows: slice, columns: slice) -> RGB:
+        """Return a region of an opaque frame before rotation, with the values that `render` gives it."""
         if plan.maps_tones:
             self._prepare_16_bits(decoded, plan)
             return self._renderer.render(self._to_hdr_rgb(decoded, plan)[rows, columns], plan.tags)
@@ -283,6 +268,77 @@ class FrameConverter:
             shares_row = chroma_rows % 2 == 1 and chroma_rows <= decoded.height // 2
             return CENTERED_CHROMA if shares_row else CHROMA_BY_FIELD
         return None
+
+
+class DecodedPixels:
+    """A decoded frame that is filtered and converted on demand, so that it costs nothing unless it is used.
+
+    Implements `FramePixels`. `alpha` is a separate alpha channel.
+    """
+
+    def __init__(
+        self,
+        converter: FrameConverter,
+        rendering: Rendering,
+        decoded: VideoFrame,
+        neighbors: Neighbors,
+        alpha: VideoFrame | None,
+    ) -> None:
+        self.rendering = rendering
+        self.shape = rendering.shape
+        self.is_transposed, _ = rendering.plan.orientation
+        self.is_tone_mapped = rendering.plan.maps_tones
+        self._converter = converter
+        self._unfiltered = decoded
+        self._neighbors = neighbors
+        self._alpha = alpha
+        self._filter: Callable[[], VideoFrame] | None = None
+        if rendering.has_filters:
+            self._filter = cache(partial(converter.apply_filters, decoded, neighbors, rendering.plan))
+
+    @property
+    def _filtered(self) -> VideoFrame:
+        return self._unfiltered if self._filter is None else self._filter()
+
+    def to_rgb(self) -> RGB:
+        return self._converter.render(frame_to_cpu(self._filtered), self.rendering.plan, self._alpha)
+
+    def planes(self) -> YuvPlanes | None:
+        return get_yuv_planes(self._filtered, self.rendering.plan) if self.rendering.has_planes else None
+
+    def decoded(self) -> DecodedFrame | None:
+        return self._converter.to_decoded(frame_to_cpu(self._filtered), self.rendering.plan, self._alpha)
+
+    @property
+    def region(self) -> Callable[[slice, slice], RGB] | None:
+        return self._render_region if self.rendering.has_regions else None
+
+    @property
+    def draft(self) -> Callable[[tuple[int, int]], DecodedPixels | None] | None:
+        return self._create_draft if self.rendering.has_draft else None
+
+    @property
+    def with_fields(self) -> Callable[[], DecodedPixels] | None:
+        plan = self.rendering.plan
+        return partial(self._replan, plan._replace(deinterlaces=False)) if plan.deinterlaces else None
+
+    def _render_region(self, rows: slice, columns: slice) -> RGB:
+        plan = self.rendering.plan
+        region = to_stored_region(rows, columns, self.shape, plan.orientation)
+        return _orient(self._converter.render_region(frame_to_cpu(self._filtered), plan, *region), plan.orientation)
+
+    def _create_draft(self, final_shape: tuple[int, int]) -> DecodedPixels | None:
+        plan, stored_size = self.rendering.plan, self.rendering.stored_size
+        draft_plan = plan_draft(plan, plan.size or stored_size, stored_size, final_shape)
+        if draft_plan is None:
+            return None
+        draft = self._replan(draft_plan)
+        draft._filter = self._filter  # which runs only once
+        return draft
+
+    def _replan(self, plan: RenderPlan) -> DecodedPixels:
+        rendering = self._converter.describe_rendering(self._unfiltered, plan)
+        return DecodedPixels(self._converter, rendering, self._unfiltered, self._neighbors, self._alpha)
 
 
 @once_per_stream
@@ -449,11 +505,12 @@ def get_yuv_planes(decoded: VideoFrame, plan: RenderPlan) -> YuvPlanes | None:
     """Return a frame's YUV planes, or None if applying a color matrix to them would not reproduce FFmpeg's RGB."""
     if not _converts_by_block(decoded, plan):
         return None
-    planes: Any = get_gpu_planes(decoded)
+    format_name = decoded.format.name
+    planes: Any = get_gpu_planes(decoded) if format_name == CUDA_FORMAT else None
     if planes is None:
         planes = map(_view_plane, decoded.planes)
     y, u, v = planes
-    is_full_range = decoded.format.name == "yuvj420p" or decoded.color_range == ColorRange.JPEG
+    is_full_range = format_name == "yuvj420p" or decoded.color_range == ColorRange.JPEG
     return YuvPlanes(y, u, v, YuvLayout(plan.matrix, is_full_range, *plan.orientation))
 
 

@@ -122,7 +122,7 @@ def _has_real_times(track: VideoFileTrack, packets: PacketIndex) -> bool:
     """Return whether a full decode would give the frames the times of the index. See `DecodingTimes`."""
     if packets.frame_times(track).starts[0] < 0:  # `PresentationClock` would move it to 0 s
         return False
-    if track.decoding_times.uses_dts:
+    if track.timing.decoding_times.uses_dts:
         return bool(np.all(np.diff(packets.pts) > 0))
     if _may_lack_pts(track, packets):
         return False
@@ -153,7 +153,7 @@ def _may_lack_pts(track: VideoFileTrack, packets: PacketIndex) -> bool:
 def _has_even_steps(track: VideoFileTrack, packets: PacketIndex) -> bool:
     """Return whether the frames are evenly spaced, except for short pauses that cannot affect any other frame."""
     order = np.asarray(packets.display_order)
-    ticks = np.asarray(packets.dts if track.decoding_times.uses_dts else packets.pts)[order]
+    ticks = np.asarray(packets.dts if track.timing.decoding_times.uses_dts else packets.pts)[order]
     steps = np.diff(ticks)
     if not len(steps) or steps.max() >= LONG_HOLD_SECONDS // get_time_base(track.stream):
         return False

@@ -65,7 +65,7 @@ def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
     while target > track.start_seconds:
         with track.reopen() as reopened:
             reopened.decodes_all_packets = False
-            reopened.corrects_times = False
+            reopened.timing.corrects_times = False
             keyframe = _seek(reopened, target)
             # Seeking to the first keyframe saves nothing.
             if keyframe is not None and keyframe <= track.start_seconds:
@@ -201,7 +201,7 @@ def _decode_from_keyframe(track: VideoFileTrack, keyframe: Fraction, seconds: Fr
             pending.append(following)
         else:
             pending = [following]
-    if not track.clock.is_unreliable:
+    if not track.timing.clock.is_unreliable:
         yield from pending
         yield from samples
 

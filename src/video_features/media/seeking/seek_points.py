@@ -190,7 +190,7 @@ class _Scanner:
         self._scan = scan
         self._parser = NalParser.from_stream(track.stream)
         self._has_b_frames = bool(track.stream.codec_context.has_b_frames)
-        self._uses_dts = track.decoding_times.uses_dts
+        self._uses_dts = track.timing.decoding_times.uses_dts
         time_base = get_time_base(track.stream)
         self._min_distance_ticks = MIN_POINT_DISTANCE_SECONDS // time_base
         self._max_step_ticks = LONG_HOLD_SECONDS // time_base
@@ -293,7 +293,7 @@ def _start_decoding(
     if (keyframe.width, keyframe.height) != (first_keyframe.width, first_keyframe.height):
         return None
     track.decodes_all_packets = False
-    track.corrects_times = not point.follows_reordering
+    track.timing.corrects_times = not point.follows_reordering
     samples = decode_track(track, already_read=[packet])
     # Skip the leading frames of an open GOP: they are displayed before the keyframe, and may need earlier frames.
     for sample in islice(samples, MAX_DELAY_FRAMES):

@@ -28,9 +28,10 @@ from ...messages import Message
 from ..containers.container import iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS
-from ..rendering.frame_converter import Neighbors
+from ..rendering.frame_converter import NO_NEIGHBORS, Neighbors
 from ..source import ExactPredicate, Frame, FramePredicate, IndexPredicate, KeyframePredicate
 from ..timeline.segments import Segment, format_seconds
+from ..timeline.tick_ranges import Ticks
 from ..timeline.wanted_frames import find_wanted_frames
 from ..video.decoding_times import DecodingTimes
 from ..video.video_track import VideoFileTrack
@@ -222,7 +223,7 @@ def plan_packet_runs(packets: PacketIndex, is_needed: bytearray) -> list[PacketR
 class _IndexedFrame(NamedTuple):
     display_index: int
     decoded: VideoFrame
-    neighbors: Neighbors = Neighbors()
+    neighbors: Neighbors = NO_NEIGHBORS
 
 
 def _attach_neighbors(frames: Iterator[_IndexedFrame], count: int) -> Iterator[_IndexedFrame]:
@@ -232,9 +233,9 @@ def _attach_neighbors(frames: Iterator[_IndexedFrame], count: int) -> Iterator[_
         recent = {earlier: recent[earlier] for earlier in (index - 2, index - 1) if earlier in recent}
         recent[index] = decoded
         if index - 1 in recent and (index - 2 in recent or index == 1):
-            yield _IndexedFrame(index - 1, recent[index - 1], Neighbors(recent.get(index - 2), decoded))
+            yield _IndexedFrame(index - 1, recent[index - 1], (recent.get(index - 2), decoded))
         if index == count - 1 and (index - 1 in recent or index == 0):
-            yield _IndexedFrame(index, decoded, Neighbors(recent.get(index - 1)))
+            yield _IndexedFrame(index, decoded, (recent.get(index - 1), None))
 
 
 class _SparseReader:
@@ -302,15 +303,22 @@ class _SparseReader:
         for index, decoded, neighbors in decoded_frames:
             if not self._may_be_used(index) and index - next_index < self._max_withheld:
                 continue
-            start = self._times.starts[index]
+            start = self._get_ticks(index)
             if index > next_index:
-                yield Frame(self._times.starts[next_index], start, self._fail_on_skipped_frame)
-            frame = self._track.build_frame(decoded, start, self._times.start_of(index + 1), neighbors)
+                yield self._create_placeholder(self._get_ticks(next_index), start)
+            frame = self._track.build_frame(decoded, start, self._get_ticks(index + 1), neighbors)
             frame.is_keyframe = self._times.is_keyframe(index)  # the track has not seen the packets
             yield frame
             next_index = index + 1
         if next_index < count:
-            yield Frame(self._times.starts[next_index], self._times.end, self._fail_on_skipped_frame)
+            yield self._create_placeholder(self._get_ticks(next_index), self._get_ticks(count))
+
+    def _get_ticks(self, index: int) -> Ticks:
+        """Return the start of a frame, or the video's end, in the ticks of the track's frames."""
+        return self._times.get_ticks(index, self._track.timing.timescale)
+
+    def _create_placeholder(self, start: Ticks, end: Ticks) -> Frame:
+        return Frame(start, end, self._fail_on_skipped_frame, timescale=self._track.timing.timescale)
 
     def _decode_verified(self) -> Iterator[_IndexedFrame]:
         """Yield the frames of all runs, after checking them against the packet index."""

@@ -21,6 +21,7 @@ from fractions import Fraction
 
 from .frame_rates import ConstantRate
 from .segments import Segment
+from .tick_ranges import TickRanges
 
 # Annotation tables and Matroska files both round times to milliseconds. Each adds an error of up to 0.5 ms.
 ROUNDING_SECONDS = Fraction(1, 1000)
@@ -104,13 +105,11 @@ class FrameRange:
 
         `start_of(k)` must return the start of frame k in seconds, and `start_of(count)` the end of the video.
         """
+        return _find_inside(count, lambda index: self.position(start_of(index), start_of(index + 1)))
 
-        def position_of(index: int) -> RangePosition:
-            return self.position(start_of(index), start_of(index + 1))
-
-        first = bisect_left(range(count), RangePosition.INSIDE, key=position_of)
-        stop = bisect_left(range(count), RangePosition.AFTER, key=position_of)
-        return range(first, stop)
+    def find_frames(self, frames: TickRanges) -> range:
+        """Return the indices of those of these consecutive frames that lie in the range."""
+        return _find_inside(len(frames), lambda index: self.position(frames.get_start(index), frames.get_end(index)))
 
     def effective_start(self, start: Fraction, end: Fraction) -> Fraction:
         """Return a frame's start, or the range's start if the frame was already on screen then."""
@@ -150,3 +149,18 @@ class FrameRange:
             return False
         middle = (self.segment.start + until) / 2
         return start <= middle < end and until - end <= self._tolerance(until)
+
+
+def _find_inside(count: int, position_of: Callable[[int], RangePosition]) -> range:
+    """Bisect the frames, unless the first or the last frame shows that a boundary is not among them."""
+    if not count:
+        return range(0)
+    lowest = position_of(0)
+    highest = position_of(count - 1) if count > 1 else lowest
+
+    def count_before(position: RangePosition) -> int:
+        if lowest >= position:
+            return 0
+        return count if highest < position else bisect_left(range(count), position, key=position_of)
+
+    return range(count_before(RangePosition.INSIDE), count_before(RangePosition.AFTER))

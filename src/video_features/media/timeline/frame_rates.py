@@ -8,6 +8,11 @@ from __future__ import annotations
 
 import math
 from fractions import Fraction
+from typing import Any
+
+import numpy as np
+
+from .tick_ranges import TickArray, TickRanges
 
 MAX_DENOMINATOR = 1_001_000  # the limit with which FFmpeg parses a frame rate
 RATE_TOLERANCE = Fraction(1, 100)  # rates this close count as equal, as 29.97 and 30 fps do
@@ -28,12 +33,13 @@ def rate_for_total(total: int, fps: Fraction, frame_count: Fraction | int) -> Fr
 
 def round_half_away(value: Fraction) -> int:
     """Return the nearest integer, rounding halves away from zero (FFmpeg's AV_ROUND_NEAR_INF)."""
-    return _round_quotient(*value.as_integer_ratio())
+    return int(_round_quotient(*value.as_integer_ratio()))
 
 
-def _round_quotient(numerator: int, denominator: int) -> int:
+def _round_quotient(numerator: Any, denominator: int) -> Any:
+    """`numerator` is an integer or a `TickArray`."""
     nearest = (2 * abs(numerator) + denominator) // (2 * denominator)
-    return nearest if numerator >= 0 else -nearest
+    return nearest - 2 * nearest * (numerator < 0)
 
 
 class ConstantRate:
@@ -56,16 +62,28 @@ class ConstantRate:
         self.origin = origin
         self._next: int | None = None  # the first tick that `take_ticks` has not handed out
 
-    def take_ticks(self, start: Fraction, end: Fraction) -> range:
-        """Return the ticks that select the frame displayed from `start` to `end`. Call this in presentation order."""
-        first = self._to_tick(start)
+    def take_ticks(self, frames: TickRanges) -> tuple[TickArray, TickArray]:
+        """Return the first tick that selects each frame, and the tick after the last. Pass the frames in order."""
+        edges = self._to_ticks(np.column_stack([frames.starts, frames.ends]).ravel(), frames.timescale)
         if self._next is not None:
-            first = max(first, self._next)
-        self._next = max(first, self._to_tick(end))
-        return range(first, self._next)
+            edges[0] = max(edges[0], self._next)
+        edges = np.maximum.accumulate(edges)  # no tick is handed out twice
+        self._next = edges[-1]
+        return edges[::2], edges[1::2]
 
     def tick_time(self, tick: int) -> Fraction:
         return self.origin + tick / self.fps
+
+    def get_intervals(self, ticks: TickArray) -> TickRanges:
+        """Return the time from each of these ticks to the next tick."""
+        timescale = self.origin.denominator * self.fps.numerator
+        length = self.origin.denominator * self.fps.denominator
+        starts = self.origin.numerator * self.fps.numerator + ticks * length
+        return TickRanges(starts, starts + length, timescale)
+
+    def find_earliest_end(self, stop: int) -> Fraction:
+        """Return a time that the frames must reach to fill the ticks before `stop`."""
+        return self.tick_time(stop) - 1 / self.fps / 2
 
     def first_tick_from(self, seconds: Fraction) -> int:
         """Return the first tick at or after a time."""
@@ -73,15 +91,19 @@ class ConstantRate:
 
     def all_ticks(self, start: Fraction, end: Fraction) -> range:
         """Return the ticks that frames from `start` to `end` fill. Unlike `take_ticks`, this keeps no state."""
-        first = self._to_tick(start)
-        return range(first, max(first, self._to_tick(end)))
+        first = self._to_ticks(*start.as_integer_ratio())
+        return range(first, max(first, self._to_ticks(*end.as_integer_ratio())))
 
-    def _to_tick(self, seconds: Fraction) -> int:
-        """Return the first tick that a frame which starts at this time can fill."""
-        if self.origin:
-            seconds -= self.origin
-        # This runs twice per frame, and integers multiply much faster than fractions.
-        return _round_quotient(seconds.numerator * self.fps.numerator, seconds.denominator * self.fps.denominator)
+    def _to_ticks(self, times: Any, timescale: int) -> Any:
+        """Return the first tick that a frame can fill if it starts at `times / timescale` seconds."""
+        return _round_quotient(*self._count_intervals(times, timescale, self.origin))
+
+    def _count_intervals(self, times: Any, timescale: int, since: Fraction) -> tuple[Any, int]:
+        """Return (times / timescale − since) × fps as a numerator and a denominator, for an integer or an array."""
+        since_numerator, since_denominator = since.as_integer_ratio()
+        fps_numerator, fps_denominator = self.fps.as_integer_ratio()
+        elapsed = times * since_denominator - since_numerator * timescale
+        return elapsed * fps_numerator, timescale * since_denominator * fps_denominator
 
 
 class DisplayedRate(ConstantRate):
@@ -91,5 +113,9 @@ class DisplayedRate(ConstantRate):
         super().__init__(fps, origin)
         self._rounding = rounding
 
-    def _to_tick(self, seconds: Fraction) -> int:
-        return self.first_tick_from(seconds - self._rounding)
+    def find_earliest_end(self, stop: int) -> Fraction:
+        return self.tick_time(stop - 1) + self._rounding
+
+    def _to_ticks(self, times: Any, timescale: int) -> Any:
+        numerator, denominator = self._count_intervals(times, timescale, self.origin + self._rounding)
+        return -(-numerator // denominator)  # rounded up

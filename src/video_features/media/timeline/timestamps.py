@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from fractions import Fraction
 from functools import cached_property
@@ -14,6 +14,7 @@ import numpy as np
 import numpy.typing as npt
 
 from ...errors import MediaError, pluralize
+from .tick_ranges import TickRanges, Ticks, ticks_to_seconds
 
 DEFAULT_FPS = Fraction(25)  # for a video that declares no rate
 # A timestamp that goes back by more than this is a clock reset, as in concatenated transport streams. A smaller step
@@ -29,10 +30,6 @@ FRAME_COUNT_TOLERANCE = 2  # a header that is off by this many frames still coun
 LONG_HOLD_SECONDS = Fraction(10)
 LONG_HOLD_RATIO = 10
 MAX_HOLD_SECONDS = Fraction(60)
-
-
-def ticks_to_seconds(ticks: int, time_base: Fraction) -> Fraction:
-    return Fraction(ticks * time_base.numerator, time_base.denominator)  # faster than a product
 
 
 class GapFinder:
@@ -54,6 +51,24 @@ class GapFinder:
             self.frame_duration = held or self.frame_duration
             return following
         return start + min(self.frame_duration, LONG_HOLD_SECONDS)
+
+    def find_gaps(self, frames: TickRanges) -> Iterator[tuple[int, Fraction]]:
+        """Like `frame_end` for the next frames. Yields the index and the real end of each frame before a gap."""
+        durations = frames.ends - frames.starts
+        is_long = durations > int(LONG_HOLD_SECONDS) * frames.timescale
+        first = 0
+        for index in np.flatnonzero(is_long).tolist():
+            self._note_durations(durations[first:index], frames.timescale)
+            first = index + 1
+            end = self.frame_end(frames.get_start(index), frames.get_end(index))
+            if end < frames.get_end(index):
+                yield index, end
+        self._note_durations(durations[first:], frames.timescale)
+
+    def _note_durations(self, durations: Iterable[int], timescale: int) -> None:
+        nonzero = [duration for duration in durations if duration]
+        if nonzero:
+            self.frame_duration = Fraction(nonzero[-1], timescale)
 
 
 @dataclass(frozen=True)
@@ -88,13 +103,13 @@ class TickStarts(Sequence[Fraction]):
 
     def __init__(self, ticks: npt.NDArray[np.int64], time_base: Fraction) -> None:
         self._ticks = ticks
-        self._time_base = time_base
+        self._tick_length, self.timescale = time_base.as_integer_ratio()
 
     def __len__(self) -> int:
         return len(self._ticks)
 
     def __array__(self, dtype: object = None, copy: object = None) -> npt.NDArray[np.float64]:
-        return np.asarray(self._ticks * float(self._time_base.numerator) / self._time_base.denominator)
+        return np.asarray(self._ticks * float(self._tick_length) / self.timescale)
 
     @overload
     def __getitem__(self, index: int) -> Fraction: ...
@@ -104,8 +119,12 @@ class TickStarts(Sequence[Fraction]):
 
     def __getitem__(self, index: int | slice) -> Fraction | list[Fraction]:
         if isinstance(index, slice):
-            return [ticks_to_seconds(ticks, self._time_base) for ticks in self._ticks[index].tolist()]
-        return ticks_to_seconds(self._ticks.item(index), self._time_base)
+            return [Fraction(ticks * self._tick_length, self.timescale) for ticks in self._ticks[index].tolist()]
+        return Fraction(self.get_ticks(index), self.timescale)
+
+    def get_ticks(self, index: int) -> int:
+        """Return the start of a frame in units of 1 / `timescale` seconds."""
+        return self._ticks.item(index) * self._tick_length
 
 
 @dataclass(frozen=True)
@@ -132,6 +151,18 @@ class FrameTimes:
     def start_of(self, index: int) -> Fraction:
         """Return the start of a frame, or the video's end for an index past the last frame."""
         return self.starts[index] if index < len(self.starts) else self.end
+
+    def get_ticks(self, index: int, timescale: int) -> Ticks:
+        """Like `start_of`, in units of 1 / `timescale` seconds."""
+        starts = self.starts
+        if isinstance(starts, TickStarts) and starts.timescale == timescale and index < len(starts):
+            return starts.get_ticks(index)
+        return self.start_of(index) * timescale
+
+    @property
+    def timescale(self) -> int:
+        """The timescale with which `get_ticks` is fastest."""
+        return self.starts.timescale if isinstance(self.starts, TickStarts) else 1
 
     def matches_header(self, count: int, fps: Fraction, total: int) -> bool:
         """Return whether a declared frame count and rate are accurate enough to spread `total` samples over them.
@@ -169,61 +200,75 @@ class FrameTimes:
 
 
 class PresentationClock:
-    """Converts the timestamps of decoded frames, in display order, to seconds that never decrease.
+    """Converts the timestamps of decoded frames, in display order, to start times that never decrease.
 
-    If given, `correct` is first applied to each timestamp, in seconds.
+    The times are in ticks of 1 / `timescale` seconds. If given, `correct` is first applied to each time, in seconds.
     """
 
     def __init__(
         self,
         time_base: Fraction,
-        start_ticks: int,
+        origin: int,
         fps: Fraction,
         correct: Callable[[Fraction], Fraction] | None = None,
     ) -> None:
         self._correct = correct
-        self._time_base = time_base
-        self._start_ticks = start_ticks  # the timestamp at 0 s
+        self._tick_length, self.timescale = time_base.as_integer_ratio()
+        self._long_hold = int(LONG_HOLD_SECONDS) * self.timescale
+        self._origin = origin  # the timestamp at 0 s
         self._gap_finder = GapFinder(fps)
         self._last_pts = self._last_dts = -sys.maxsize
         self._faulty_pts = self._faulty_dts = 0  # how often the PTS and the DTS failed to increase
-        self._clock_offset = Fraction(0)
+        self._clock_offset: Ticks = 0
         self._frames = 0
-        self._first = self._last = Fraction(0)  # the start of the first and of the latest frame
+        self._first: Ticks = 0  # the start of the first frame
+        self._last: Ticks = 0  # the start of the latest frame
+        self._usual_duration: Ticks = 0  # of the latest short frame, until `_gap_finder` needs it
         self._gap_seconds = Fraction(0)
         self.is_unreliable = False  # True once a PTS was missing or did not increase
 
-    def advance(self, pts: int | None, dts: int | None, *, expected: Fraction, known: int | None = None) -> Fraction:
-        """Return the next frame's start in seconds.
+    def advance(
+        self, pts: int | None, dts: int | None, expect: Callable[[], Fraction], *, known: int | None = None
+    ) -> Ticks:
+        """Return the next frame's start.
 
         Args:
-            expected: The start to assume if the frame has no timestamp, or if the clock was reset.
-            known: The frame's time in ticks, from a source that is more reliable than `pts` and `dts`.
+            expect: Returns the start in seconds to assume if the frame has no timestamp, or if the clock was reset.
+            known: The frame's timestamp, from a source that is more reliable than `pts` and `dts`.
         """
-        ticks = self._choose_timestamp(pts, dts)
-        if ticks is None:
-            start = expected
+        timestamp = self._choose_timestamp(pts, dts)
+        start: Ticks
+        if timestamp is None:
+            start = expect() * self.timescale
         else:
             if known is not None:
-                ticks = known
-            start = ticks_to_seconds(ticks - self._start_ticks, self._time_base)
+                timestamp = known
+            start = (timestamp - self._origin) * self._tick_length
             if self._correct is not None:
-                start = self._correct(start)
-            if self._clock_offset:  # compensates for previous clock resets
-                start += self._clock_offset
+                start = self._correct(self._to_seconds(start)) * self.timescale
+            start += self._clock_offset  # compensates for previous clock resets
             if start < self._last:
-                start = self._repair_backward_step(start, expected)
+                start = self._repair_backward_step(start, expect())
         previous_duration = start - self._last
-        if not self._frames:  # this is the first frame
+        if not self._frames:
             self._first = start
-        elif previous_duration > LONG_HOLD_SECONDS:
-            # Count the time after the previous frame's assumed end as a gap in the video.
-            self._gap_seconds += start - self._gap_finder.frame_end(self._last, start)
+        elif previous_duration > self._long_hold:
+            self._count_gap(self._to_seconds(start))
         elif previous_duration:
-            self._gap_finder.frame_duration = previous_duration
+            self._usual_duration = previous_duration
         self._frames += 1
         self._last = start
         return start
+
+    def _count_gap(self, following: Fraction) -> None:
+        """Count the time after the latest frame's assumed end as a gap in the video."""
+        if self._usual_duration:
+            self._gap_finder.frame_duration = self._to_seconds(self._usual_duration)
+            self._usual_duration = 0
+        self._gap_seconds += following - self._gap_finder.frame_end(self._to_seconds(self._last), following)
+
+    def _to_seconds(self, ticks: Ticks) -> Fraction:
+        return ticks_to_seconds(ticks, self.timescale)
 
     def _choose_timestamp(self, pts: int | None, dts: int | None) -> int | None:
         """Like FFmpeg's `best_effort_timestamp`, prefer the PTS unless it has been faulty more often than the DTS."""
@@ -244,16 +289,19 @@ class PresentationClock:
         self._last_pts, self._last_dts = pts, dts
         return pts if self._faulty_pts <= self._faulty_dts else dts
 
-    def _repair_backward_step(self, start: Fraction, expected: Fraction) -> Fraction:
+    def _repair_backward_step(self, start: Ticks, expected_seconds: Fraction) -> Ticks:
         """Return a start that does not precede the last frame. After a clock reset, all later frames are shifted."""
-        if self._last - start > CLOCK_RESET_SECONDS:
-            self._clock_offset += expected - start
+        if self._to_seconds(self._last - start) > CLOCK_RESET_SECONDS:
+            expected = expected_seconds * self.timescale
+            shift = expected - start
+            self._clock_offset += shift.numerator if shift.is_integer() else shift  # integers are much faster
             start = expected
         return max(self._last, start)
 
     def extent(self, end: Fraction) -> VideoExtent:
-        """Return the extent of the frames so far, the last of which ends at `end`."""
-        return VideoExtent(self._frames, self._first, self._last, end, self._gap_seconds)
+        """Return the extent of the frames so far, the last of which ends at `end` seconds."""
+        first, last = self._to_seconds(self._first), self._to_seconds(self._last)
+        return VideoExtent(self._frames, first, last, end, self._gap_seconds)
 
 
 @dataclass

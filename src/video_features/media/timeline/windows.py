@@ -6,7 +6,7 @@ import math
 from bisect import bisect_left
 from dataclasses import dataclass
 from fractions import Fraction
-from typing import Literal, get_args
+from typing import Any, Literal, get_args
 
 from ...model_info.trained_inputs import MAX_DROPPED_SHARE
 from .frame_rates import round_half_away
@@ -59,8 +59,8 @@ class Window:
     def _count_frames(self, items: int) -> int:
         return items
 
-    def holds(self, item: int) -> bool:
-        """Whether the item at this index lies in a window, and not in a gap between windows."""
+    def holds(self, item: Any) -> Any:
+        """Whether the item at this index, or at each index of an array, lies in a window and not in a gap."""
         return item % self.step < self.size
 
     def completes(self, item: int) -> bool:

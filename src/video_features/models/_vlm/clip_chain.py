@@ -21,9 +21,10 @@ from PIL import Image
 
 from ..._utils.signals import POLL_SECONDS, raise_if_stopped, set_stop_condition, wait_for_result
 from ...errors import MediaError, SettingsError
+from ...extraction.chunks import Chunk
 from ...extraction.inference.window_planning import ClipPlanner
 from ...extraction.sampling.base import Sampler
-from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
+from ...extraction.time_steps import EmbeddingChunk, EmbeddingSpan, TimedEmbedding, pack_embeddings
 from ...media import Frame
 from ...media.timeline.segments import format_seconds
 from ...messages import Hint, Message, either
@@ -53,8 +54,8 @@ class ClipChain:
         self._running: deque[Future[TimedEmbedding]] = deque()
         self._canceled = threading.Event()
 
-    def push(self, items: Sequence[Frame]) -> Iterator[TimedEmbedding]:
-        for frame in items:
+    def push(self, items: Chunk[Frame]) -> Iterator[EmbeddingChunk]:
+        for frame in items.items:
             self._hold(frame)
             for indices in self._planner.add(1):
                 self._start_step(indices)
@@ -63,19 +64,19 @@ class ClipChain:
             self._frames = {index: held for index, held in self._frames.items() if index >= oldest_needed}
         yield from self._pop_finished()
 
-    def end(self, items: Sequence[Frame]) -> Iterator[TimedEmbedding]:
+    def end(self, items: Chunk[Frame]) -> Iterator[EmbeddingChunk]:
         return self.push(items)
 
     @property
     def is_ready(self) -> bool:
         return all(step.done() for step in self._running)
 
-    def drain(self) -> Iterator[TimedEmbedding]:
+    def drain(self) -> Iterator[EmbeddingChunk]:
         try:
             while self._running:
                 with timed("waiting for the model"):
                     step = wait_for_result(self._running.popleft())
-                yield step
+                yield from pack_embeddings([step])
         except BaseException:  # such as Ctrl-C, after which the model must not keep running
             self.cancel()
             raise
@@ -85,9 +86,9 @@ class ClipChain:
         self._running.clear()
         self._frames.clear()
 
-    def _pop_finished(self) -> Iterator[TimedEmbedding]:
+    def _pop_finished(self) -> Iterator[EmbeddingChunk]:
         while self._running and self._running[0].done():
-            yield self._running.popleft().result()
+            yield from pack_embeddings([self._running.popleft().result()])
 
     def _hold(self, frame: Frame) -> None:
         with timed("preprocessing"):

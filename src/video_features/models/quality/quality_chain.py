@@ -13,10 +13,11 @@ import numpy as np
 
 from ..._utils.signals import raise_if_stopped, wait_for_result
 from ...extraction import Stream
-from ...extraction.inference.batching import PreprocessingChunk
+from ...extraction.chunks import Chunk
+from ...extraction.inference.preprocessing_task import PreprocessingTask
 from ...extraction.sampling.frame_sampler import FrameSampler
 from ...extraction.sampling.visual_sampler import FrameSource
-from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
+from ...extraction.time_steps import EmbeddingChunk, EmbeddingSpan, TimedEmbedding, pack_embeddings
 from ...media import AudioChunk, AudioTrack, Frame, FrameTrack, Track
 from ...media.timeline.segments import Segment
 from ...media.timeline.timestamps import FrameTimes
@@ -75,7 +76,7 @@ class QualitySampler(FrameSampler):
         self._audio = audio
         self._audio_end = Fraction(0)
         self._is_segmented = has_own_grid
-        self._latest: Frame | None = None
+        self._latest: Chunk[Frame] | None = None
 
     @property
     def tracks(self) -> Sequence[Track]:
@@ -85,23 +86,23 @@ class QualitySampler(FrameSampler):
     def needs_interleaving(self) -> bool:
         return self._is_segmented and self._audio is not None  # a segment ends when both tracks have passed it
 
-    def push(self, sample: Frame | AudioChunk) -> Iterator[Frame]:
+    def push(self, sample: Chunk[Frame] | AudioChunk) -> Iterator[Chunk[Frame]]:
         if isinstance(sample, AudioChunk):
             self._push_audio(sample)
         elif self.track not in self.finished_tracks:
-            self._latest = sample
+            self._latest = sample[-1:]
             yield from super().push(sample)
             if self.is_done:
                 self.finished_tracks.add(self.track)
         self.is_done = len(self.finished_tracks) == len(self.tracks)
 
-    def finish(self) -> Iterator[Frame]:
+    def finish(self) -> Iterator[Chunk[Frame]]:
         yield from super().finish()
         is_whole_video = self.segment == Segment()
         if not self.num_selected and self._latest is not None and is_whole_video:
             # The video ends before the middle of the first time step. Use its last frame, so that it has one step.
             self.num_selected = 1
-            yield self.reframe(self._latest)
+            yield self._reframe_all(self._latest)
 
     def release(self) -> None:
         super().release()
@@ -115,7 +116,7 @@ class QualitySampler(FrameSampler):
         """Return whether a live source may still deliver audio from before this time."""
         if self._audio is None or self._audio_end >= seconds:
             return False
-        return self._latest is None or self._latest.seconds < seconds + MAX_AUDIO_LAG_SECONDS
+        return self._latest is None or self._latest.times.get_start(0) < seconds + MAX_AUDIO_LAG_SECONDS
 
     def _push_audio(self, chunk: AudioChunk) -> None:
         assert self._audio is not None
@@ -128,7 +129,7 @@ class QualitySampler(FrameSampler):
 
     def check_start(self, end: Fraction | None, *, tolerance_seconds: int = 0) -> None:
         if self._latest is not None:  # use the end of the frames, because `end` may be the end of the audio
-            end = self._latest.end_seconds
+            end = self._latest.times.get_end(0)
         super().check_start(end, tolerance_seconds=tolerance_seconds)
 
 
@@ -157,14 +158,14 @@ class QualityChain:
         self._previous: Future[ActiveImage] | None = None
         self._running: deque[Future[None]] = deque()
 
-    def push(self, items: Sequence[Frame]) -> Sequence[TimedEmbedding]:
+    def push(self, items: Chunk[Frame]) -> list[EmbeddingChunk]:
         raise_if_stopped()
-        for item in items:
-            if not self._frames or self._frames[-1].seconds != item.source_seconds:
-                self._frames.append(_MeasuredFrame(item.source_seconds, []))
-                self._submit(item, self._frames[-1])
-            self._frames[-1].steps.append(EmbeddingSpan(item.seconds, item.end_seconds))
-        return self._take_finished() if self._sampler.is_live else ()
+        for row, frame in enumerate(items.items):
+            if not self._frames or self._frames[-1].seconds != frame.source_seconds:
+                self._frames.append(_MeasuredFrame(frame.source_seconds, []))
+                self._submit(items[row : row + 1], self._frames[-1])
+            self._frames[-1].steps.append(EmbeddingSpan(items.times.get_start(row), items.times.get_end(row)))
+        return pack_embeddings(self._take_finished()) if self._sampler.is_live else []
 
     end = push
 
@@ -184,12 +185,12 @@ class QualityChain:
         del self._frames[: stop - self._num_returned]
         return steps
 
-    def _submit(self, item: Frame, frame: _MeasuredFrame) -> None:
+    def _submit(self, item: Chunk[Frame], frame: _MeasuredFrame) -> None:
         """Measure `item` in the background, and compare it with the previous frame. The results go into `frame`."""
         pools = get_thread_pools()
         self._wait(max_running=2 * pools.num_preprocessing_threads)
-        chunk = PreprocessingChunk(self._stream, [item])
-        image = pools.preprocessing.submit(_get_active_image, chunk)
+        task = PreprocessingTask(self._stream, item)
+        image = pools.preprocessing.submit(_get_active_image, task)
         self._running.append(pools.preprocessing.submit(_measure, frame, image, self._previous))
         self._previous = image
 
@@ -201,10 +202,10 @@ class QualityChain:
     def is_ready(self) -> bool:
         return all(task.done() for task in self._running)
 
-    def drain(self) -> Iterator[TimedEmbedding]:
+    def drain(self) -> list[EmbeddingChunk]:
         self._wait(max_running=0)
         self._previous = None
-        yield from self._iter_steps(len(self._frames))
+        return pack_embeddings(self._iter_steps(len(self._frames)))
 
     def _iter_steps(self, stop: int) -> Iterator[TimedEmbedding]:
         """Yield the time steps of `_frames[:stop]` that have not been returned yet.
@@ -237,8 +238,8 @@ class QualityChain:
 
 
 @single_threaded_opencv()
-def _get_active_image(chunk: PreprocessingChunk) -> ActiveImage:
-    return to_active_image(chunk.value(0))
+def _get_active_image(task: PreprocessingTask) -> ActiveImage:
+    return to_active_image(task.preprocessed.result()[0])
 
 
 @single_threaded_opencv()

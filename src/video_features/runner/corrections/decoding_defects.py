@@ -108,7 +108,7 @@ def had_guessed_times(probe: VideoProbe, features: Features) -> bool:
         track = source.frame_track(probe.extractor.read_options)
         if not isinstance(track, VideoFileTrack):
             return False
-        return any(track.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))
+        return any(track.timing.decoding_times.has_corrected for _ in islice(source.samples({track}), CHECKED_FRAMES))
 
 
 def may_be_raw_stream(metadata: Mapping[str, Any]) -> bool:
@@ -121,7 +121,8 @@ def had_collapsed_times(probe: VideoProbe, features: Features) -> bool:
     """Return whether an output reaches the frames of a raw stream to which older releases gave almost no duration."""
     # These modules import FFmpeg.
     from ...media.containers.container import iter_packets
-    from ...media.video.video_track import VideoFileTrack, is_placeholder_duration
+    from ...media.video.frame_timing import is_placeholder_duration
+    from ...media.video.video_track import VideoFileTrack
 
     with probe.task.open(probe.source_fps) as source:
         track = source.frame_track(probe.extractor.read_options)

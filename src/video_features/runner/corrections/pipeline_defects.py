@@ -14,6 +14,7 @@ import numpy as np
 
 from ...errors import MediaError
 from ...extraction import ExtractorCore, ImageTransform
+from ...extraction.chunks import pack_frames
 from ...extraction.input_choices import takes_clips
 from ...extraction.sampling.change_filter import PIXEL_WEIGHT, ChangeFilter, FrameSummary, measure_cell_change
 from ...extraction.sampling.keyframe_sampler import build_keyframe_filter
@@ -203,7 +204,7 @@ def _install_detail_detectors(samplers: deque[VisualSampler]) -> None:
 
 def _finds_detail(sampler: VisualSampler, frame: Frame | None) -> bool:
     """Feed the sampler a frame, or None at the video's end, and return whether it has met a wrongly skipped frame."""
-    sampled = sampler.finish() if frame is None else sampler.push(frame)
+    sampled = sampler.finish() if frame is None else sampler.push(pack_frames([frame]))
     list(sampled)  # runs the change filter
     assert isinstance(sampler.change_filter, _DetailDetector)
     return sampler.change_filter.has_found_detail

@@ -15,6 +15,7 @@ import numpy as np
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ...extraction import ExtractorCore
+from ...extraction.chunks import pack_frames, unpack_frames
 from ...extraction.sampling.visual_sampler import VisualSampler
 from ...extraction.stream import Stream, count_embeddings
 from ...media import Frame, Identity, MediaSource, ReadOptions, open_source
@@ -125,7 +126,10 @@ def _sample_frames(sampler: VisualSampler, times: FrameTimes) -> Iterator[Frame]
     """Run a sampler over frames that hold their index instead of pixels."""
     first = max(0, bisect_left(times.starts, sampler.segment.start) - 2)  # earlier frames may reach into the range
     for k in range(first, len(times.starts)):
-        yield from sampler.push(Frame(times.start_of(k), times.start_of(k + 1), partial(np.asarray, k)))
+        frame = Frame(times.start_of(k), times.start_of(k + 1), partial(np.asarray, k))
+        for selected in sampler.push(pack_frames([frame])):
+            yield from unpack_frames(selected)
         if sampler.is_done:
             break
-    yield from sampler.finish()
+    for selected in sampler.finish():
+        yield from unpack_frames(selected)

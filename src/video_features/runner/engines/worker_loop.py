@@ -367,8 +367,8 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
 
     try:
         while True:
-            if processor.batches.is_behind():
-                processor.batches.wait_for_room(report_computed)
+            if processor.batches.backlog.is_full():
+                processor.batches.backlog.wait_for_room(on_wait=report_computed)
                 send(ReadWaiting(None))  # the next video's time limit starts now
             timeout = LINGER_SECONDS if in_progress else None
             task = receive(timeout)
