@@ -32,9 +32,10 @@ class FlowSettings(
     resize_to_smaller_edge: bool = setting(
         True, Message("Whether {side_size} sets the length of a frame's shorter side (on) or longer side (off).")
     )
-    batch_size: int = setting(
-        1,
-        "Frame pairs per forward pass. Memory use grows with batch and frame size.",
+    batch_size: int | None = setting(
+        None,
+        "Frame pairs per forward pass.  [default: on a GPU, 16, and fewer if frames are large or memory runs out; on "
+        "a CPU, 1]",
         metavar="N",
         changes_values=False,
     )
