@@ -81,6 +81,7 @@ def advise_on_gpus(monkeypatch, caplog):
         free=(22,),
         peak=1,
         busy=0.01,
+        timer=0.6,
         total=100,
         may_add=True,
         is_built_in=True,
@@ -104,6 +105,7 @@ def advise_on_gpus(monkeypatch, caplog):
             "get_free_bytes": lambda gpu: free[gpu.index] * GB,
             "list_exclusive_gpus": lambda: exclusive,
             "try_locking_gpu": lambda gpu: nullcontext(str(gpu) not in locked),
+            "UtilizationMeter": lambda gpus: Mock(stop=lambda: busy),
             "has_built_in_models": lambda extractor: is_built_in,
         }
         for name, replacement in replacements.items():
@@ -112,7 +114,7 @@ def advise_on_gpus(monkeypatch, caplog):
         advice = worker_advice.WorkerAdvice(prepared, observer, executor, ExitStack())
         caplog.set_level(logging.INFO)
         for count in range(1, 100):
-            observer.timed({"network": busy})
+            observer.timed({"network": timer})  # it also counts waiting for the GIL
             observer.add_usage(Usage(cpu_seconds=1, peak_gpu_bytes=peak * GB))
             advice.update(count)
         return [call.args[0] for call in executor.add_workers.call_args_list], caplog.messages
@@ -144,14 +146,23 @@ def test_workers_are_added_once_and_their_shares_fit(advise_on_gpus, situation, 
 @pytest.mark.parametrize("may_add", [True, False])
 @pytest.mark.parametrize(
     "situation",
-    [{"busy": 0.8}, {"free": [2]}, {"exclusive": ["cuda:0"]}, {"locked": ["cuda:0"]}, {"total": 20}],
+    [
+        {"busy": 0.8, "timer": 0.01},
+        {"busy": None},
+        {"free": [2]},
+        {"exclusive": ["cuda:0"]},
+        {"locked": ["cuda:0"]},
+        {"total": 20},
+    ],
     ids=str,
 )
 def test_gpu_without_room_gets_neither_workers_nor_advice(advise_on_gpus, situation, may_add):
     assert advise_on_gpus(**situation, may_add=may_add) == ([], [])
 
 
-@pytest.mark.parametrize("situation", [{"may_add": False}, {"is_built_in": False}], ids=str)
+@pytest.mark.parametrize(
+    "situation", [{"may_add": False}, {"is_built_in": False}, {"busy": None, "timer": 0.01}], ids=str
+)
 def test_advice_has_the_number_that_would_have_been_added(advise_on_gpus, situation):
     added, (message,) = advise_on_gpus(**situation)
     assert added == [] and "workers=8 " in message

@@ -14,6 +14,7 @@ from ..extraction.extractor import has_built_in_models
 from ..messages import Hint, Message
 from ..runtimes.devices import HOST_BYTES_PER_PROCESS, Device, get_free_bytes, get_total_bytes, list_exclusive_gpus
 from ..runtimes.gpu_lock import try_locking_gpu
+from ..runtimes.gpu_utilization import UtilizationMeter
 from ..runtimes.memory_budget import machine_memory
 from ..settings.run_settings import MAX_DEVICES
 from ..settings.vision_language_settings import needs_whole_gpu
@@ -48,7 +49,7 @@ class WorkerAdvice:
     """Measures a run from its first extracted video on, and then adds or suggests workers, at most once.
 
     Args:
-        locks: Keeps the locks of the GPUs that get more workers, until the run ends.
+        locks: Keeps the locks of the GPUs that get more workers until the run ends, and then stops measuring.
     """
 
     def __init__(self, prepared: PreparedRun, observer: Observer, executor: Executor, locks: ExitStack) -> None:
@@ -58,6 +59,7 @@ class WorkerAdvice:
         self._locks = locks
         self._running = Counter(prepared.devices)  # the number of workers on each device
         self._first: _Totals | None = None
+        self._meter: UtilizationMeter | None = None
         self._is_done = prepared.run.engine != "local" or prepared.run.on_extraction == "print"
 
     def update(self, num_ended: int) -> None:
@@ -67,19 +69,30 @@ class WorkerAdvice:
             self._first = None
             return
         now = _Totals(time.monotonic(), self._observer.seconds.get("network", 0), self._observer.cpu_seconds, num_ended)
-        self._first = self._first or now
+        if self._first is None:
+            self._first = now
+            self._restart_meter()
         spent = _Totals(*(after - before for after, before in zip(now, self._first, strict=True)))
         if spent.seconds < MEASURED_SECONDS or not spent.num_videos:
             return
         self._is_done = True
         total = self._prepared.inputs.total
         num_left = math.inf if total is None else total - num_ended
-        busy_share = spent.model_seconds / spent.seconds / len(self._running)
+        utilization = None if self._meter is None else self._meter.stop()
+        busy_share = spent.model_seconds / spent.seconds / len(self._running) if utilization is None else utilization
         if busy_share > MAX_BUSY_SHARE or num_left * spent.seconds / spent.num_videos < MIN_REMAINING_SECONDS:
             return
         wanted = int(min(self._count_useful_workers(spent, busy_share), num_left)) - self._running.total()
         if wanted > 0:
-            self._add_or_suggest(wanted, Message("The model waits for its inputs {:.0%} of the time", 1 - busy_share))
+            cause = Message("The model waits for its inputs {:.0%} of the time", 1 - busy_share)
+            self._add_or_suggest(wanted, cause, has_driver_figure=utilization is not None)
+
+    def _restart_meter(self) -> None:
+        if self._meter is not None:
+            self._meter.stop()
+        if all(device.type == "cuda" for device in self._running):
+            self._meter = UtilizationMeter(list(self._running))
+            self._locks.callback(self._meter.stop)
 
     def _count_useful_workers(self, spent: _Totals, busy_share: float) -> int:
         """Return how many workers the cores and the RAM allow, and the model can serve."""
@@ -91,9 +104,9 @@ class WorkerAdvice:
         count = min(round(available_cpus() / cores_per_worker), machine_memory() // host_bytes, MAX_DEVICES)
         return min(count, round(current / busy_share)) if busy_share else count
 
-    def _add_or_suggest(self, wanted: int, cause: Message) -> None:
+    def _add_or_suggest(self, wanted: int, cause: Message, *, has_driver_figure: bool) -> None:
         rooms = {gpu: self._measure_room(gpu) for gpu in self._running if gpu.type == "cuda"}
-        if rooms and self._processes is not None and self._may_add_workers():
+        if has_driver_figure and self._processes is not None and self._may_add_workers():
             self._add_workers(self._processes, wanted, rooms, cause)
             return
         if rooms:  # `workers` gives every GPU the same number

@@ -12,7 +12,8 @@ import ctypes
 import logging
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from uuid import UUID
 
@@ -66,6 +67,12 @@ class _NvmlMemory(ctypes.Structure):
     _fields_ = (("total", ctypes.c_ulonglong), ("free", ctypes.c_ulonglong), ("used", ctypes.c_ulonglong))
 
 
+class _NvmlUtilization(ctypes.Structure):
+    """nvmlUtilization_t in nvml.h, in percent."""
+
+    _fields_ = (("gpu", ctypes.c_uint), ("memory", ctypes.c_uint))
+
+
 def query_gpus() -> list[NvidiaGpu]:
     """Return the visible GPUs in CUDA's order; none if the driver is missing or does not start."""
     try:
@@ -106,26 +113,53 @@ def _query_uuid(driver: ctypes.CDLL, device: int) -> UUID | None:
 
 
 def query_free_bytes(gpu: NvidiaGpu) -> int | None:
-    """Return the memory that no process uses, or None if it is unknown, as on Jetson or for a MIG instance."""
-    if gpu.uuid is None:
-        return None
-    try:
-        nvml = ctypes.CDLL("nvml.dll" if sys.platform == "win32" else "libnvidia-ml.so.1")
-    except OSError as error:
-        log.debug("The free memory of %s is unknown, because NVML cannot be loaded: %s", gpu.name, error)
-        return None
-    handle = ctypes.c_void_p()
+    """Return the memory that no process uses, or None if it is unknown, as on Jetson."""
     memory = _NvmlMemory()
-    status = nvml.nvmlInit_v2()
-    if status == 0:
-        status = nvml.nvmlDeviceGetHandleByUUID(f"GPU-{gpu.uuid}".encode(), ctypes.byref(handle))
-        if status == 0:
-            status = nvml.nvmlDeviceGetMemoryInfo(handle, ctypes.byref(memory))
+    with _open_nvml(gpu) as query:
+        return int(memory.free) if query("nvmlDeviceGetMemoryInfo", memory) else None
+
+
+def sample_utilization(gpu: NvidiaGpu) -> Generator[float]:
+    """On each `next`, yield the share of the last second or less in which a kernel of any process ran.
+
+    Yields nothing if the driver gives no figure, as for a MIG slice.
+    """
+    rates = _NvmlUtilization()
+    with _open_nvml(gpu) as query:
+        while query("nvmlDeviceGetUtilizationRates", rates):
+            yield rates.gpu / 100
+
+
+@contextmanager
+def _open_nvml(gpu: NvidiaGpu) -> Iterator[Callable[[str, ctypes.Structure], bool]]:
+    """Yield a function that calls an NVML query about a GPU, and returns whether it has filled in the result."""
+    handle = ctypes.c_void_p()
+
+    def call(function: str, *arguments: object) -> bool:
+        status = getattr(nvml, function)(*arguments)
+        if status != 0:
+            log.debug("%s has returned the error %d for %s", function, status, gpu.name)
+        return bool(status == 0)
+
+    nvml = None if gpu.uuid is None else _load_nvml()
+    if nvml is None or not call("nvmlInit_v2"):
+        yield lambda function, result: False
+        return
+    try:
+        # CUDA does not report whether a UUID is that of a card or of a MIG slice.
+        names = (f"{prefix}-{gpu.uuid}".encode() for prefix in ("GPU", "MIG"))
+        is_found = any(call("nvmlDeviceGetHandleByUUID", name, ctypes.byref(handle)) for name in names)
+        yield lambda function, result: is_found and call(function, handle, ctypes.byref(result))
+    finally:
         nvml.nvmlShutdown()  # reference-counted, so other users of NVML in this process are not affected
-    if status != 0:
-        log.debug("The free memory of %s is unknown, because NVML returned the error %d", gpu.name, status)
+
+
+def _load_nvml() -> ctypes.CDLL | None:
+    try:
+        return ctypes.CDLL("nvml.dll" if sys.platform == "win32" else "libnvidia-ml.so.1")
+    except OSError as error:
+        log.debug("NVML cannot be loaded: %s", error)
         return None
-    return int(memory.free)
 
 
 def explain_unusable(gpu: NvidiaGpu, cuda: str | None, architectures: Sequence[str]) -> str | None:

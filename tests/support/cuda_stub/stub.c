@@ -761,6 +761,13 @@ struct nvml_memory {
     unsigned long long total, free, used;
 };
 
+int nvmlDeviceGetUtilizationRates(void *device, unsigned *gpu_and_memory) {
+    if (setting("STUB_MIG", 0)) return 3; /* NVML_ERROR_NOT_SUPPORTED */
+    gpu_and_memory[0] = setting("STUB_UTILIZATION", 0);
+    gpu_and_memory[1] = 0;
+    return 0;
+}
+
 int nvmlDeviceGetMemoryInfo(void *device, struct nvml_memory *memory) {
     long free = free_bytes() > 0 ? free_bytes() : 0;
     *memory = (struct nvml_memory){TOTAL_BYTES, free, TOTAL_BYTES - free};
