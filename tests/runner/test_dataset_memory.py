@@ -27,8 +27,10 @@ from video_features.media.timeline.tick_ranges import TickRanges
 from video_features.media.timeline.windows import Window
 from video_features.models import registry
 from video_features.models.base import VideoModel
+from video_features.outputs.file_sink import FileSink
 from video_features.runner.engines import worker_loop
 from video_features.runner.engines.thread_executor import ThreadExecutor
+from video_features.runner.video_processor import VideoProcessor
 from video_features.runtimes import thread_pools
 
 KINDS = ["frames", "clips", "flow", "two streams", "audio", "two features"]
@@ -252,3 +254,30 @@ def test_item_without_a_size_fails_instead_of_hanging(monkeypatch):
         PreprocessingTask(stream, create_chunk([None], TickRanges.from_ticks([0], [1]))).measure_first_item().result(
             timeout=30
         )
+
+
+@pytest.mark.usefixtures("installed_families")
+def test_next_video_is_read_while_the_last_is_saved(tmp_path, monkeypatch):
+    """Each write lasts until a later video has been read, or all have been."""
+    num_read, progress, overlapped = [0], threading.Condition(), []
+    read, write = VideoProcessor.read, FileSink.write
+
+    def count_read(*arguments):
+        video = read(*arguments)
+        with progress:
+            num_read[0] += 1
+            progress.notify_all()
+        return video
+
+    def write_slowly(*arguments):
+        with progress:
+            wanted = min(num_read[0] + 1, 8)
+            overlapped.append(progress.wait_for(lambda: num_read[0] >= wanted, 10))
+        return write(*arguments)
+
+    monkeypatch.setattr(VideoProcessor, "read", count_read)
+    monkeypatch.setattr(FileSink, "write", write_slowly)
+    clips = [write_video(tmp_path / f"{number}.mp4", gray_frames(FRAMES)) for number in range(8)]
+    run = extract(clips, "colour", output=tmp_path / "out", device="cpu", batch_size=FRAMES)
+    assert [Path(outcome.location) for outcome in run] == clips
+    assert overlapped == [True] * 8

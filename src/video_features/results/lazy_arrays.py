@@ -73,6 +73,10 @@ class LazyArrays(Mapping[str, npt.NDArray[Any]]):
         values._convert = convert
         return values
 
+    @property
+    def bytes_in_memory(self) -> int:
+        return sum(array.nbytes for array in self._arrays.values())
+
     def shape(self, key: str) -> tuple[int, ...]:
         """Return the shape of an array, without fetching its file."""
         if key in self.files:

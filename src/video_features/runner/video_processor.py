@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 
@@ -29,9 +31,9 @@ from ..models.loading import (
     enable_cpu_batches,
 )
 from ..outputs.buffers import Staging
-from ..results import NOT_APPLICABLE, Features, Outcome
+from ..results import NOT_APPLICABLE, Features, LazyArrays, Outcome
 from ..runtimes.devices import Device, describe_device, is_device_failure, is_out_of_memory
-from ..runtimes.memory_budget import get_memory_budget
+from ..runtimes.memory_budget import MemoryReservation, get_memory_budget
 from ..runtimes.model_runner import describe_runtime
 from ..runtimes.timing import timed
 from ..settings import RunSettings
@@ -58,6 +60,7 @@ class VideoProcessor:
         self.batches = Batcher(across_videos=run.batch_across_videos)
         self.audio_passes = SharedPasses(get_memory_budget)
         self._compute_thread = ComputeThread()
+        self._write_lock = threading.Lock()
         self._is_loaded = False
 
     def load(self, device: Device) -> None:
@@ -94,7 +97,7 @@ class VideoProcessor:
         """
         self._compute_thread.start_video(task.index, on_wait)
         task = task.identify_again()
-        video = VideoInProgress(task, self.context)
+        video = VideoInProgress(task, self.context, self._write_lock)
         decision = self.decider.look_up(task)
         # Features with nothing to write, such as finished features, get their outcomes without decoding.
         settled = {name: action for name, action in decision.actions.items() if not action.writes}
@@ -254,7 +257,7 @@ class VideoInProgress:
         has_device_failed: Whether the device failed, after which this process cannot use it again.
     """
 
-    def __init__(self, task: Task, context: RunContext) -> None:
+    def __init__(self, task: Task, context: RunContext, write_lock: AbstractContextManager[object]) -> None:
         self.task = task
         self.outcomes: dict[str, Outcome] = {}
         self.pipelines: dict[str, Pipeline] = {}
@@ -265,6 +268,9 @@ class VideoInProgress:
         self.has_device_failed = False
         self.lacked_gpu_memory = False
         self._context = context
+        self._write_lock = write_lock  # the reader saves a video's shots while another thread saves earlier videos
+        self._results: dict[str, Features | Exception] = {}  # by extractor name, until they are written
+        self._reservations: list[MemoryReservation] = []
         self._digests: dict[str, str | None] = {}
         self._started_at = time.monotonic()
 
@@ -286,8 +292,14 @@ class VideoInProgress:
         """Whether `finish` would return without waiting for a model."""
         return all(pipeline.is_ready for pipeline in self.pipelines.values())
 
+    def collect_results(self) -> None:
+        """Wait for the remaining embeddings. After that, `finish` may run in another thread."""
+        for name in self.pipelines:
+            if name not in self.outcomes:
+                self._collect(name)
+
     def finish(self) -> list[Outcome]:
-        """Wait for the remaining embeddings, write the features, and return one outcome per feature, in order."""
+        """Write the features, and return one outcome per feature, in order."""
         try:
             for name in self.pipelines:
                 self.outcome(name)
@@ -344,26 +356,33 @@ class VideoInProgress:
             pipeline.cancel()
         for staging in self.staging.values():
             staging.close()
-        self.pipelines, self.staging = {}, {}
+        self.pipelines, self.staging, self._results, self._reservations = {}, {}, {}, []
+
+    def _collect(self, name: str) -> None:
+        result = self._results[name] = self.pipelines[name].finish()
+        if isinstance(result, Features):
+            self._reservations.append(get_memory_budget().reserve(LazyArrays.wrap(result.values).bytes_in_memory))
+        else:
+            self.note_device_error(result)
 
     def _write(self, name: str) -> Outcome:
         """Wait for an extractor's embeddings, write them, and return its outcome: done or failed."""
         feature = self._context.provenance[name].feature
-        pipeline = self.pipelines[name]
-        result = pipeline.finish()  # the features, or the error that stopped the pipeline
+        if name not in self._results:
+            self._collect(name)
+        result = self._results.pop(name)
         if isinstance(result, Features):
             num_truncated = count_truncated(result)
             try:
                 write = partial(
                     self._context.sink.write, self.task.name, self._with_identity(result), self.staging[name]
                 )
-                with timed("writing"):
+                with self._write_lock, timed("writing"):
                     written = self._context.write_unless_taken(name, self.task, write)
                 done = Outcome(self.task.location, feature, "done", "", written.features, written.files)
                 return replace(done, extractor_name=name, num_truncated=num_truncated)
             except OutputError as error:
                 result = error
-        self.note_device_error(result)
         return self.task.failed_outcome(feature, result, name)
 
     def _with_identity(self, features: Features) -> Features:

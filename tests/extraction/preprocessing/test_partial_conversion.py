@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -126,7 +125,7 @@ def test_anamorphic_frame_is_not_stretched(monkeypatch: pytest.MonkeyPatch) -> N
     raw = ffmpeg(f"-i {path} -vf scale=1280:720 -frames:v 1 -f rawvideo -pix_fmt rgb24 -")
     frame = read_frame(path)
     assert frame.draft((72, 128)).shape == (144, 256)
-    monkeypatch.setattr(frame, "_pixels", replace(frame._pixels, to_rgb=pytest.fail))
+    monkeypatch.setattr(frame._pixels, "to_rgb", pytest.fail)
     expected = resize_with_pillow(np.frombuffer(raw, np.uint8).reshape(720, 1280, 3))
     assert np.abs(TRANSFORM.transform_frame(frame) - expected).mean() < 1
 

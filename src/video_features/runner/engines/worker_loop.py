@@ -1,7 +1,7 @@
 """The worker side: the task loop of a thread or a process, and the entry point of a worker process.
 
-The next video is decoded while the last embeddings of earlier videos are computed. A worker and the scheduling process
-exchange these messages, over a `Channel` or a queue:
+The next video is decoded while earlier videos get their last embeddings and are saved. A worker and the scheduling
+process exchange these messages, over a `Channel` or a queue:
 
     scheduler -> worker    worker -> scheduler
     ProbeModels            ProbeDone                                 processes only, optional
@@ -43,6 +43,7 @@ from ...errors import (
     iter_causes,
 )
 from ...extraction.extractor import collect_findings
+from ...extraction.inference.backlog import Stage
 from ...extraction.probing.probe import FindingsByKey, probe_options
 from ...extraction.whole_video.video_extractor import VideoExtractor
 from ...inputs.tasks import Task
@@ -63,6 +64,7 @@ from ...runtimes.thread_pools import set_num_cores
 from ...runtimes.timing import pop_timings
 from ..video_processor import VideoInProgress, VideoProcessor
 from ..worker_config import WorkerConfig
+from .background_saver import BackgroundSaver
 from .base import Usage
 from .channel import ChannelClosed, WorkerChannel
 
@@ -70,6 +72,7 @@ log = logging.getLogger(__name__)
 
 PROGRESS_INTERVAL_SECONDS = 0.2
 LINGER_SECONDS = 0.02  # how long a video's last windows wait for the next video to fill their batch
+SAVING = Stage("saver", "waiting for writing")
 
 
 @dataclass(frozen=True)
@@ -327,37 +330,49 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
     """Run tasks in order until `receive` or `send` raises. Raises WorkerStopped if the device fails.
 
     Videos share batches, so a video stays in `in_progress` after it is decoded, until its last batch has run. While
-    a model is behind, no further video is read, so memory does not grow with the number of videos.
+    the backlog is full, no further video is read, so memory does not grow with the number of videos.
     """
     in_progress: deque[VideoInProgress] = deque()
+    unsaved: set[VideoInProgress] = set()
+    saver = BackgroundSaver()
+    backlog = processor.batches.backlog
     reported_at = 0.0
     reported_cpu_seconds = time.process_time()
     last_computed: ComputeProgress | None = None
 
-    def send_done() -> None:
+    def save(video: VideoInProgress) -> None:
         nonlocal reported_cpu_seconds
+        outcomes = video.finish()
+        unsaved.remove(video)
+        warn_about_unsupported_libraries()
+        cpu_seconds = time.process_time() - reported_cpu_seconds
+        reported_cpu_seconds += cpu_seconds
+        usage = Usage(cpu_seconds, get_peak_gpu_bytes(), get_peak_host_bytes())
+        send(TaskDone(outcomes, pop_timings(), video.has_device_failed, video.lacked_gpu_memory, usage))
+
+    def save_ready() -> None:
+        saver.count_unfinished()  # raises the error of an earlier video
         while in_progress and in_progress[0].is_ready:
-            video = in_progress.popleft()
-            outcomes = video.finish()
-            warn_about_unsupported_libraries()
-            cpu_seconds = time.process_time() - reported_cpu_seconds
-            reported_cpu_seconds += cpu_seconds
-            usage = Usage(cpu_seconds, get_peak_gpu_bytes(), get_peak_host_bytes())
-            send(TaskDone(outcomes, pop_timings(), video.has_device_failed, video.lacked_gpu_memory, usage))
+            video = in_progress[0]
+            video.collect_results()
+            unsaved.add(in_progress.popleft())
+            # The scheduler limits the number of a worker's videos, so the backlog only watches their memory.
+            backlog.add(SAVING, saver.submit(partial(save, video)), capacity=sys.maxsize)
             if video.has_device_failed:
+                saver.wait()
                 raise WorkerStopped
 
     def report(seconds: float, length: float | None) -> None:
         nonlocal reported_at
-        send_done()
+        save_ready()
         if time.monotonic() - reported_at > PROGRESS_INTERVAL_SECONDS:
             reported_at = time.monotonic()
             send(ReadProgress(seconds, length))
 
     def report_computed() -> None:
         nonlocal last_computed
-        send_done()
-        if not in_progress:
+        save_ready()
+        if not in_progress or saver.count_unfinished():
             return
         progress = ComputeProgress(in_progress[0].finished_seconds, in_progress[0].duration_seconds)
         # Send only changes. The parent detects a hanging model by the absence of messages.
@@ -367,21 +382,24 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
 
     try:
         while True:
-            if processor.batches.backlog.is_full():
-                processor.batches.backlog.wait_for_room(on_wait=report_computed)
+            if backlog.is_full():
+                backlog.wait_for_room(on_wait=report_computed)
                 send(ReadWaiting(None))  # the next video's time limit starts now
-            timeout = LINGER_SECONDS if in_progress else None
+            timeout = LINGER_SECONDS if in_progress or saver.count_unfinished() else None
             task = receive(timeout)
             if task is not None:
                 in_progress.append(processor.read(task, report, lambda index: send(ReadWaiting(index))))
                 send(VideoRead())
-                send_done()
+                save_ready()
             else:
                 # No next video has arrived to fill the partial batches, so run them as they are.
                 processor.batches.flush_all()
                 report_computed()
     finally:
         for video in in_progress:
+            video.cancel()
+        saver.close()
+        for video in unsaved:
             video.cancel()
         processor.audio_passes.close()
 
