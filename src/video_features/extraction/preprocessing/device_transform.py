@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from fractions import Fraction
 from functools import lru_cache, partial
 from itertools import groupby
+from operator import itemgetter
 from types import EllipsisType
 from typing import Any
 
@@ -58,14 +59,15 @@ class DeviceTransform:
     @suggest_plain_pytorch()
     def __call__(self, frames: Iterable[Frame]) -> list[Tensor]:
         use_yuv = retry_with_spilling(partial(matches_ffmpeg_colors, self._device))
-        inputs = []
+        inputs = []  # (what the images of a batch must have in common, image)
         for frame in frames:
             source, displayed_size = self._transform.select_source(frame)
             planes = source.planes() if use_yuv else None
-            inputs.append((planes or source, displayed_size))
+            layout = source.shape if planes is None else (planes.layout, planes.y.shape)  # images may differ in size
+            inputs.append(((layout, displayed_size), planes or source))
         tensors: list[Tensor] = []
-        for (_, displayed_size), batch in groupby(inputs, key=lambda pair: (_batch_key(pair[0]), pair[1])):
-            images = [image for image, _ in batch]
+        for (_, displayed_size), batch in groupby(inputs, key=itemgetter(0)):
+            images = [image for _, image in batch]
             tensors.extend(retry_with_spilling(partial(self._transform_batch, images, displayed_size)))
         return tensors
 
@@ -84,7 +86,7 @@ class FrameBatch:
     """Frames as a lazy uint8 tensor (n, 3, H, W). `batch[..., rows, columns]` uploads and converts only that region."""
 
     def __init__(self, images: Sequence[Any], device: torch.device) -> None:
-        """Take either `Frame`s or `YuvPlanes`, all with the same `_batch_key`."""
+        """Take either `Frame`s or `YuvPlanes`, all with the same size and layout."""
         self._images = images
         self._device = device
 
@@ -127,11 +129,6 @@ def _apply_transform(transform: ImageTransform, batch: FrameBatch, displayed_siz
     else:
         result = transform.prepared(batch.to_tensor())
     return result
-
-
-def _batch_key(image: YuvPlanes | Frame) -> object:
-    """Return what the images of a batch must have in common. Images in a folder may differ in size."""
-    return (image.layout, image.y.shape) if isinstance(image, YuvPlanes) else image.shape
 
 
 @lru_cache(maxsize=64)

@@ -421,9 +421,10 @@ def build_frame_filter(samplers: Sequence[Sampler]) -> FramePredicate | None:
     except MediaError:
         return None
 
-    def wants(seconds: Fraction, end_seconds: Fraction) -> bool:
+    def may_any_select(seconds: Fraction, end_seconds: Fraction) -> bool:
         return any(sampler.may_select(seconds, end_seconds) for sampler in frame_samplers)
 
+    wants = frame_samplers[0].may_select if len(frame_samplers) == 1 else may_any_select
     return ExactPredicate(wants) if all(sampler.segment == Segment() for sampler in frame_samplers) else wants
 
 

@@ -30,7 +30,7 @@ from ..checks.skipped_bytes import (
 from ..checks.truncation import can_prove_truncation, is_truncated, measure_unfilled_end
 from ..losses import SALVAGE_HINT, LossWarning, LostRange
 from ..source import DEFAULT_READ_OPTIONS, AudioChunk, Frame, ReadOptions, SourceWarnings, Track, TrackMetadata
-from .container import MP4, Container, get_same_stream, get_stream, get_time_base, has_side_data, iter_packets
+from .container import MP4, Container, get_same_stream, get_time_base, has_side_data, iter_packets
 from .ffmpeg_calls import FFMPEG_ERRORS, decoding_error, ffmpeg_error_text
 
 if TYPE_CHECKING:
@@ -451,7 +451,7 @@ def decode_tracks(
     the caller cancels a track by removing it during iteration. Raises MediaError if the container cannot be read.
     The pass starts with `already_read`, the packets right before the current position.
     """
-    reading: dict[Stream, AnyFileTrack] = {track.stream: track for track in active}
+    reading: dict[Stream | None, AnyFileTrack] = {track.stream: track for track in active}
     ends: dict[Stream, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
     detectors = {track: SkipDetector.create(container, track.stream) for track in active}
     merging = {index: track for track in active for index in track.options.merged_streams}
@@ -462,26 +462,26 @@ def decode_tracks(
         for track in reading.values():
             track.note_resync()
 
-    def decode(track: AnyFileTrack, packet: Packet[Stream]) -> TrackSamples:
-        try:
-            for sample in track.decode(packet):
-                yield track, sample
-                del sample  # free a large frame before the next one is decoded
-        except MediaError as error:
-            del reading[track.stream]
-            yield track, error
-
     try:
         # Demux all streams, so that a video that is shorter than its audio does not count as truncated.
         for packet in chain(already_read, iter_packets(container.handle, ends=ends, on_resync=note_resync)):
-            track = reading.get(get_stream(packet))
+            receivers = []
+            track = reading.get(packet.stream)
             if track is not None:
                 detector = detectors[track]
                 if detector is not None and (skipped := detector.check(packet, bytes_before)):
                     track.note_skipped_bytes(skipped)
-                yield from decode(track, packet)
+                receivers.append(track)
             if merging and (track := merging.get(packet.stream_index)) and track.stream in reading:
-                yield from decode(track, packet)
+                receivers.append(track)
+            for track in receivers:
+                try:
+                    for sample in track.decode(packet):
+                        yield track, sample
+                        del sample  # free a large frame before the next one is decoded
+                except MediaError as error:
+                    del reading[track.stream]
+                    yield track, error
             bytes_before += packet.size + MAX_HEADER_BYTES
             for stream, track in list(reading.items()):
                 if track not in tracks:

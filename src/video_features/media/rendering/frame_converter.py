@@ -508,15 +508,16 @@ def get_yuv_planes(decoded: VideoFrame, plan: RenderPlan) -> YuvPlanes | None:
     format_name = decoded.format.name
     planes: Any = get_gpu_planes(decoded) if format_name == CUDA_FORMAT else None
     if planes is None:
-        planes = map(_view_plane, decoded.planes)
+        planes = _view_planes(decoded)
     y, u, v = planes
     is_full_range = format_name == "yuvj420p" or decoded.color_range == ColorRange.JPEG
     return YuvPlanes(y, u, v, YuvLayout(plan.matrix, is_full_range, *plan.orientation))
 
 
-def _view_plane(plane: Any) -> npt.NDArray[np.uint8]:
-    """Return a view (H, W) of an 8-bit plane in CPU memory, without the padding at the end of each line."""
-    return np.frombuffer(plane, np.uint8).reshape(plane.height, plane.line_size)[:, : plane.width]
+def _view_planes(decoded: VideoFrame) -> list[npt.NDArray[np.uint8]]:
+    """Return a view (H, W) of each 8-bit plane in CPU memory, without the padding at the end of each line."""
+    planes: Any = decoded.planes
+    return [np.frombuffer(each, np.uint8).reshape(each.height, each.line_size)[:, : each.width] for each in planes]
 
 
 def frame_signature(decoded: VideoFrame) -> object:

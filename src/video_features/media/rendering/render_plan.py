@@ -99,7 +99,7 @@ class RenderPlanner:
         self._has_seen_frame = True
         if starts_sequence and self._codec in IPT_PROFILES_BY_CODEC and has_ipt_colors(decoded):
             refuse_dolby_vision(IPT_PROFILES_BY_CODEC[self._codec], self._location, self._warnings, self._options)
-        if self._follows_frame_aspect:
+        if self._follows_frame_aspect and (starts_sequence or (decoded.width, decoded.height) != self._size):
             self._update_aspect(decoded, starts_sequence=starts_sequence)
         is_first_keyframe = not self._has_seen_keyframe and bool(decoded.key_frame)
         if self._layout is None or is_first_keyframe or decoded.rotation != self._rotation:
