@@ -4,8 +4,7 @@ Runs on the CUDA stub in tests/support/cuda_stub, whose kernels compute nothing,
 host's work in all threads: decoding, copies to pinned memory, PyTorch's dispatch, batching and timestamps. The
 time in NVIDIA's driver is missing, and the models run as CUDA graphs, as with `--fast`.
 
-Bare decoding is a PyAV loop in one thread that discards its YUV frames. Beyond that, a small frame costs about as much
-for timestamps and batching as for the copy and the kernel launches. At 1080p, the copy is the largest part.
+Bare decoding is a PyAV loop in one thread that discards its YUV frames. Beyond that, the copy is the largest part.
 """
 
 from __future__ import annotations
