@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 from ..._utils.garbage_collection import release_free_memory
 from ...errors import MediaError
@@ -27,11 +27,8 @@ from ..sampling.keyframe_sampler import build_keyframe_filter
 from ..sampling.shared_audio import read_with_shared_audio
 from ..sampling.visual_sampler import build_frame_filter
 from ..segments.segment_processor import Sample, get_last_range
-from ..segments.segmentation import build_segmented_frame_filter
+from ..segments.segmentation import Segmentation, build_segmented_frame_filter
 from .base import PositionCallback
-
-if TYPE_CHECKING:
-    from .feature_pipeline import FeaturePipeline
 
 REPORT_EVERY_SECONDS = 0.1
 # How often unused heap memory is returned to the system. Doing so takes milliseconds.
@@ -41,9 +38,22 @@ MAX_SPARSE_CHUNK_FRAMES = 16  # with the placeholders for skipped frames; the mo
 Decoded = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
 
 
+class Consumer(Protocol):
+    """What decoding needs of a pipeline. `FeaturePipeline` implements and documents it."""
+
+    sampler: Sampler
+    segmentation: Segmentation | None
+    is_done: bool
+    needed_until: Fraction | None
+
+    def push(self, sample: Sample | MediaError) -> None: ...
+    def end(self) -> None: ...
+    def cancel(self) -> None: ...
+
+
 def feed_pipelines(
     source: MediaSource,
-    pipelines: Sequence[FeaturePipeline],
+    pipelines: Sequence[Consumer],
     on_progress: PositionCallback = lambda _: None,
     audio_passes: SharedPasses | None = None,
 ) -> None:
@@ -57,7 +67,7 @@ def feed_pipelines(
         pass
 
 
-def _use_long_audio_chunks(pipelines: Sequence[FeaturePipeline]) -> None:
+def _use_long_audio_chunks(pipelines: Sequence[Consumer]) -> None:
     """Decode audio in long chunks if it is only cut into regular windows, whose reader stops at a known time."""
     for track, consumers in _group_by_track(pipelines).items():
         is_plain = all(_cuts_regular_windows(each.sampler) and not each.segmentation for each in consumers)
@@ -73,7 +83,7 @@ def _cuts_regular_windows(sampler: Sampler) -> bool:
 
 def iter_feeding(
     source: MediaSource,
-    pipelines: Sequence[FeaturePipeline],
+    pipelines: Sequence[Consumer],
     on_progress: PositionCallback = lambda _: None,
     read_ahead: Callable[[Decoded], Decoded] | None = None,
     audio_passes: SharedPasses | None = None,
@@ -140,7 +150,7 @@ class _Progress:
 
 
 def _gather_frames(
-    decoded: Decoded, consumers: Mapping[Track, Sequence[FeaturePipeline]], max_frames: int
+    decoded: Decoded, consumers: Mapping[Track, Sequence[Consumer]], max_frames: int
 ) -> Iterator[tuple[Track, Sample | MediaError]]:
     """Join consecutive frames of a track into chunks. The samples keep their order.
 
@@ -178,7 +188,7 @@ def _take_frames(frames: list[Frame]) -> Chunk[Frame]:
     return chunk
 
 
-def _find_needed_until(pipelines: Sequence[FeaturePipeline]) -> Fraction | int:
+def _find_needed_until(pipelines: Sequence[Consumer]) -> Fraction | int:
     times = [pipeline.needed_until for pipeline in pipelines if pipeline.needed_until is not None]
     return min(times, default=MAX_SECONDS)
 
@@ -192,7 +202,7 @@ def _choose_chunk_size(frame: Frame, max_frames: int) -> int:
 
 def _read_samples(
     source: MediaSource,
-    pipelines: Sequence[FeaturePipeline],
+    pipelines: Sequence[Consumer],
     tracks: set[Track],
     frame_filter: FramePredicate | None,
     audio_passes: SharedPasses | None,
@@ -207,15 +217,15 @@ def _read_samples(
     return read_with_shared_audio(source, tracks, frame_filter, samplers, audio_passes, in_step=interleave)
 
 
-def _group_by_track(pipelines: Sequence[FeaturePipeline]) -> dict[Track, list[FeaturePipeline]]:
-    consumers: dict[Track, list[FeaturePipeline]] = {}
+def _group_by_track(pipelines: Sequence[Consumer]) -> dict[Track, list[Consumer]]:
+    consumers: dict[Track, list[Consumer]] = {}
     for pipeline in pipelines:
         for track in pipeline.sampler.tracks:
             consumers.setdefault(track, []).append(pipeline)
     return consumers
 
 
-def _push_sample(track: Track, sample: Sample | MediaError, consumers: list[FeaturePipeline]) -> None:
+def _push_sample(track: Track, sample: Sample | MediaError, consumers: list[Consumer]) -> None:
     """Give a sample to the consumers of its track, and remove each consumer that no longer needs the track."""
     for pipeline in tuple(consumers):
         if not pipeline.is_done:  # another track may have ended the pipeline
@@ -224,7 +234,7 @@ def _push_sample(track: Track, sample: Sample | MediaError, consumers: list[Feat
             consumers.remove(pipeline)
 
 
-def _choose_frame_filter(pipelines: Sequence[FeaturePipeline]) -> FramePredicate | None:
+def _choose_frame_filter(pipelines: Sequence[Consumer]) -> FramePredicate | None:
     """Return a filter of the frames that the pipelines need, or None if every frame has to be decoded."""
     keyframe_filter = build_keyframe_filter(_iter_segment_samplers(pipelines))
     if keyframe_filter is not None:
@@ -234,7 +244,7 @@ def _choose_frame_filter(pipelines: Sequence[FeaturePipeline]) -> FramePredicate
     return build_frame_filter([pipeline.sampler for pipeline in pipelines])
 
 
-def _iter_segment_samplers(pipelines: Sequence[FeaturePipeline]) -> Iterator[Sampler]:
+def _iter_segment_samplers(pipelines: Sequence[Consumer]) -> Iterator[Sampler]:
     for pipeline in pipelines:
         segmentation = pipeline.segmentation
         if segmentation is None:
