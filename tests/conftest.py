@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import importlib.metadata
 import logging
-import multiprocessing
 import os
 import random
 import re
@@ -398,9 +397,14 @@ def no_disk_flushes() -> Iterator[None]:
 @pytest.fixture(scope="session", autouse=True)
 def warm_workers() -> Iterator[None]:
     """Fork workers from a server that has imported both runtimes. A run preloads one, but all tests share a server."""
-    preload = multiprocessing.set_forkserver_preload
+    if sys.platform != "linux":
+        yield
+        return
+    from video_features.runner.engines import private_forkserver
+
+    start = private_forkserver.ensure_running
     runtimes = ["video_features.runtimes.openvino", "video_features.runner.engines.preload_pytorch"]
-    with mock.patch("multiprocessing.set_forkserver_preload", lambda modules: preload([*modules, *runtimes])):
+    with mock.patch.object(private_forkserver, "ensure_running", lambda modules: start([*modules, *runtimes])):
         yield
 
 

@@ -9,7 +9,6 @@ import json
 import os
 import runpy
 import shutil
-import signal
 import sys
 import tempfile
 from pathlib import Path
@@ -61,7 +60,6 @@ class Caches:
         os.environ.update(variables)
         os.environ["TORCH_HOME"] = str(self._folder / ("torch-downloads" if has_downloads else "torch"))
         _update_hub_constants()
-        _stop_forkserver()
 
     def empty_hub_cache(self) -> None:
         shutil.rmtree(self._empty_home / "hub", ignore_errors=True)
@@ -77,11 +75,3 @@ def _update_hub_constants() -> None:
     if constants is not None:
         current = runpy.run_path(constants.__file__)
         vars(constants).update({name: current[name] for name in HUB_CONSTANTS if name in current})
-
-
-def _stop_forkserver() -> None:
-    """Workers get the environment that the forkserver was started with. The next run starts a new server."""
-    forkserver = sys.modules.get("multiprocessing.forkserver")
-    if forkserver is not None and forkserver._forkserver._forkserver_pid is not None:
-        os.kill(forkserver._forkserver._forkserver_pid, signal.SIGKILL)  # or it would wait for orphaned workers
-        forkserver._forkserver._stop()

@@ -45,7 +45,7 @@ def test_workers_killed_at_random_moments_lose_nothing_and_do_nothing_twice(
     baseline, trace = tmp_path / "undisturbed", tmp_path / "trace.txt"
     out = tmp_path / "out" if place == "folder" else f"{request.getfixturevalue('s3')}/{tmp_path.name}"
     assert {outcome.status for outcome in extract(videos, "trouble", output=baseline, device="cpu")} == {"done"}
-    killing.start_preloaded_server()  # before the variables below, which must not outlive this test
+    killing.start_preloaded_server()
     monkeypatch.setenv("TROUBLE_SECONDS", str(killing.SECONDS_PER_FRAME))
     monkeypatch.setenv("TROUBLE_TRACE", str(trace))
     killed = killing.run_with_kills(partial(killing.ForkedWorker, format=format), videos, out, trace, kills=kills)

@@ -1,6 +1,5 @@
 """Whichever process dies, and whenever, each video gets exactly one outcome and the run ends."""
 
-import multiprocessing.forkserver
 import multiprocessing.reduction
 import os
 import random
@@ -87,13 +86,15 @@ def test_each_video_gets_one_outcome_with_three_workers(seed, tmp_path, monkeypa
 
 
 def test_fork_server_that_dies_during_a_request_is_restarted(monkeypatch):
+    from video_features.runner.engines import private_forkserver  # not available on every system
+
     send = multiprocessing.reduction.sendfds
     killed = []
 
     def send_and_kill(*arguments):
         if killed:
             return send(*arguments)
-        killed.append(multiprocessing.forkserver._forkserver._forkserver_pid)
+        killed.append(private_forkserver._server._forkserver_pid)
         os.kill(killed[0], signal.SIGSTOP)  # so that it cannot answer
         threading.Timer(0.1, kill_and_wait, killed).start()  # newer Pythons wait for an answer within `send`
         return send(*arguments)

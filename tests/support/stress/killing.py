@@ -66,7 +66,7 @@ class Worker(Protocol):
 
 
 def start_preloaded_server() -> None:
-    """Start the forkserver. It keeps the current environment and passes it on to the workers of later tests."""
+    """Start the fork server of `ForkedWorker`."""
     from multiprocessing import forkserver  # not available on every system
 
     multiprocessing.set_forkserver_preload(PRELOADED)

@@ -1,4 +1,4 @@
-"""Starts the `multiprocessing` forkserver on Linux, preloaded with the modules that every worker needs.
+"""Starts worker processes. On Linux, they fork from a server that has imported the modules that every worker needs.
 
 Keep this module's imports light: the command starts the server before it imports anything else.
 """
@@ -9,9 +9,10 @@ import multiprocessing
 import os
 import re
 import sys
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from itertools import pairwise
+from multiprocessing.process import BaseProcess
 
 from ..._installation import explain_unsupported
 from ..._utils.logs import VERBOSE_FLAGS
@@ -44,7 +45,7 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
     """
     if get_start_method() != "forkserver":
         return
-    from multiprocessing import forkserver, resource_tracker  # not available on every system
+    from .private_forkserver import ensure_running
 
     # Preload the runtime that the workers will probably use. If the guess is wrong, they import the other runtime
     # themselves. The first run after installation needs PyTorch. In that run, the cache has neither model metadata (the
@@ -57,11 +58,38 @@ def start_forkserver(*, on_cpu: bool = False, features: Sequence[str] = ()) -> N
     modules = [f"{PACKAGE}.runner.engines.worker_loop"]
     if not features or not set(features) <= FEATURES_WITHOUT_RUNTIME:
         modules.append(f"{PACKAGE}.{runtime}")
-    multiprocessing.set_forkserver_preload(modules)
-    # Start the resource tracker before blocking signals, because starting the tracker unblocks them.
-    resource_tracker.ensure_running()
-    with signals_blocked(always=True):
-        forkserver.ensure_running()
+    with _starting_child():
+        ensure_running(modules)
+
+
+def start_worker(target: Callable[..., None], *arguments: object) -> BaseProcess:
+    """Start a daemon process. It has SIGINT and SIGTERM blocked until it calls `unblock_signals`."""
+    process: BaseProcess
+    if get_start_method() == "forkserver":
+        from .private_forkserver import PrivateForkServerProcess
+
+        process = PrivateForkServerProcess(target=target, args=arguments, daemon=True)
+    else:
+        process = multiprocessing.get_context("spawn").Process(target=target, args=arguments, daemon=True)
+    with _starting_child():
+        process.start()
+    return process
+
+
+@contextmanager
+def _starting_child() -> Iterator[None]:
+    """Block signals for a child process to inherit, and leave the program free to choose its own start method."""
+    if sys.platform != "win32":
+        from multiprocessing import resource_tracker
+
+        resource_tracker.ensure_running()  # before blocking signals, because starting the tracker unblocks them
+    has_start_method = multiprocessing.get_start_method(allow_none=True) is not None
+    try:
+        with signals_blocked(always=True):
+            yield
+    finally:
+        if not has_start_method:  # early releases of Python 3.14 fix the default whenever any process starts
+            multiprocessing.set_start_method(None, force=True)
 
 
 def prestart_forkserver(args: Sequence[str]) -> None:

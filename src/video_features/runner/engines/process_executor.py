@@ -14,13 +14,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
-from multiprocessing import resource_tracker
 from multiprocessing.connection import wait
 from typing import Any, NamedTuple
 
 from ..._utils.logs import is_verbose
 from ..._utils.process import available_cpus
-from ..._utils.signals import signals_blocked
 from ...errors import (
     SettingsError,
     VideoFeaturesError,
@@ -40,7 +38,7 @@ from ...storage.caches.disk_cache import on_cache_miss
 from ..worker_config import WorkerConfig
 from .base import SHUTDOWN_SECONDS, Observer
 from .channel import Channel, ChannelClosed, LogRelay
-from .forkserver import get_start_method, start_forkserver
+from .forkserver import get_start_method, start_forkserver, start_worker
 from .retries import Worker, may_lack_resources
 from .worker_loop import (
     ComputeProgress,
@@ -770,7 +768,7 @@ def _start_process() -> _Child:
     while True:
         try:
             return _try_to_start_process()
-        except (ConnectionError, EOFError, RuntimeError) as error:  # RuntimeError since Python 3.14
+        except (ConnectionError, EOFError, RuntimeError) as error:
             attempts += 1
             if attempts == MAX_STARTS:
                 raise _create_start_error(format_exception(error)) from error
@@ -786,14 +784,8 @@ def _create_start_error(cause: str) -> VideoFeaturesError:
 
 
 def _try_to_start_process() -> _Child:
-    context: Any = multiprocessing.get_context(get_start_method())
-    connection, worker_connection = context.Pipe()
-    liveness, worker_liveness = context.Pipe()
-    arguments = worker_connection, worker_liveness, is_verbose()
-    process = context.Process(target=run_worker_process, args=arguments, daemon=True)
-    if sys.platform != "win32":
-        # Start the resource tracker before blocking signals, because starting the tracker unblocks them.
-        resource_tracker.ensure_running()
-    with worker_connection, worker_liveness, signals_blocked(always=True):
-        process.start()
+    connection, worker_connection = multiprocessing.Pipe()
+    liveness, worker_liveness = multiprocessing.Pipe()
+    with worker_connection, worker_liveness:
+        process = start_worker(run_worker_process, worker_connection, worker_liveness, is_verbose())
     return _Child(process, Channel(connection), liveness)
