@@ -35,6 +35,7 @@ class Card(NamedTuple):
     minor: int
     mode: int = 0  # CUcomputemode: 0 default, 2 prohibited, 3 exclusive process
     used: float = 0  # gigabytes, by other processes
+    is_mig_slice: bool = False
 
 
 K80, GTX_1080, V100 = Card("Tesla K80", 12, 3, 7), Card("GeForce GTX 1080", 8, 6, 1), Card("Tesla V100", 32, 7, 0)
@@ -89,7 +90,10 @@ class Nvml:
 
     def __init__(self, cards: Sequence[Card], memory_error: int) -> None:
         self._cards, self._memory_error = cards[::-1], memory_error
-        self._uuids = [f"GPU-{UUID(f'00{0xAB + index:x}' * 8)}".encode() for index in range(len(cards))][::-1]
+        self._uuids = [
+            f"{'MIG' if card.is_mig_slice else 'GPU'}-{UUID(f'00{0xAB + index:x}' * 8)}".encode()
+            for index, card in enumerate(cards)
+        ][::-1]
         self.num_users = 0
 
     def nvmlInit_v2(self) -> int:
@@ -102,6 +106,8 @@ class Nvml:
 
     def nvmlDeviceGetHandleByUUID(self, uuid: bytes, handle: Any) -> int:
         assert self.num_users == 1
+        if uuid not in self._uuids:
+            return 6  # NVML_ERROR_NOT_FOUND
         ctypes.cast(handle, ctypes.POINTER(ctypes.c_void_p))[0] = 1 + self._uuids.index(uuid)
         return 0
 
@@ -332,6 +338,13 @@ def test_default_is_the_first_gpu_with_room_or_else_the_emptiest(
     machine([A100._replace(used=gigabytes) for gigabytes in used])
     assert choose_device(None).index == available_devices()[0].index == expected
     assert choose_device("cuda:0").index == 0
+
+
+def test_occupied_mig_slice_is_avoided(machine: Callable[..., None], monkeypatch: pytest.MonkeyPatch) -> None:
+    mig_slice = Card("A100 MIG 3g.40gb", 40, 8, 0, is_mig_slice=True)
+    machine([mig_slice._replace(used=39.5), mig_slice])
+    monkeypatch.setattr(devices, "available_cpus", lambda: 8)
+    assert set(assign_gpu_processes(are_small=False)) == {"cuda:1"}
 
 
 @pytest.mark.parametrize("nvml_error", [None, 3], ids=["missing", "NVML_ERROR_NOT_SUPPORTED"])

@@ -42,6 +42,17 @@ def test_core_count_matches_pytorch() -> None:
         assert ours == theirs and (ours == 1 or not command)
 
 
+@pytest.mark.slow
+def test_python_cpu_count_limits_the_cores_although_pytorch_ignores_it() -> None:
+    code = (
+        "import torch; torch.set_num_threads(2)\n"
+        "from video_features.runtimes import thread_pools as pools\n"
+        "print(pools.available_cpus(), pools.default_num_cores(), pools.get_num_cores())"
+    )
+    found = subprocess.check_output([sys.executable, "-c", code], env={**os.environ, "PYTHON_CPU_COUNT": "1"})
+    assert found.split() == [b"1", b"1", b"1"]
+
+
 def test_environment_variables_lower_the_core_count(monkeypatch: pytest.MonkeyPatch) -> None:
     def cores(**variables: str) -> int:
         for name in VARIABLES:
@@ -65,7 +76,8 @@ def unknown_cores(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("unknown_cores")
-def test_torch_set_num_threads_is_respected() -> None:
+def test_torch_set_num_threads_is_respected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(thread_pools, "available_cpus", lambda: 1000)
     before = torch.get_num_threads()
     try:
         torch.set_num_threads(before + 3)
@@ -93,6 +105,7 @@ def test_explicit_core_count_applies_to_the_pools_and_pytorch() -> None:
 def test_gpu_runs_ignore_omp_num_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(thread_pools, "_imported_torch", lambda: None)
     monkeypatch.setattr(thread_pools, "_physical_cores", lambda: 6)
+    monkeypatch.setattr(thread_pools, "available_cpus", lambda: 12)
     monkeypatch.setenv("OMP_NUM_THREADS", "1")
     Batcher()  # a run creates it before loading a model, so it must not fix the core count
     thread_pools.use_all_cores()
@@ -101,5 +114,5 @@ def test_gpu_runs_ignore_omp_num_threads(monkeypatch: pytest.MonkeyPatch) -> Non
 
 @pytest.mark.usefixtures("unknown_cores")
 def test_cpu_quota_limits_the_core_count(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(thread_pools, "cpu_quota", lambda: 1)
+    monkeypatch.setattr("video_features._utils.process.cpu_quota", lambda root: 1)
     assert thread_pools.get_num_cores() == thread_pools.default_num_cores() == 1

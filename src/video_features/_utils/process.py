@@ -84,7 +84,8 @@ def get_architecture() -> str:
 
 def available_cpus(root: Path = Path("/")) -> int:
     """Return the number of logical CPUs that this process may use. System files are read under `root`."""
-    cpus = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
+    # GPU benchmarks run a copy of the package on an older Python, which lacks `process_cpu_count`.
+    cpus = (os.process_cpu_count() if hasattr(os, "process_cpu_count") else len(os.sched_getaffinity(0))) or 1
     return min(cpus, cpu_quota(root) or cpus)
 
 

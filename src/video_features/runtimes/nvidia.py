@@ -106,7 +106,7 @@ def _query_uuid(driver: ctypes.CDLL, device: int) -> UUID | None:
 
 
 def query_free_bytes(gpu: NvidiaGpu) -> int | None:
-    """Return the memory that no process uses, or None if it is unknown, as on Jetson or for a MIG instance."""
+    """Return the memory that no process uses, or None if it is unknown, as on Jetson."""
     if gpu.uuid is None:
         return None
     try:
@@ -118,9 +118,11 @@ def query_free_bytes(gpu: NvidiaGpu) -> int | None:
     memory = _NvmlMemory()
     status = nvml.nvmlInit_v2()
     if status == 0:
-        status = nvml.nvmlDeviceGetHandleByUUID(f"GPU-{gpu.uuid}".encode(), ctypes.byref(handle))
-        if status == 0:
-            status = nvml.nvmlDeviceGetMemoryInfo(handle, ctypes.byref(memory))
+        for prefix in ("GPU", "MIG"):  # CUDA does not report whether a UUID is that of a card or of a MIG slice
+            status = nvml.nvmlDeviceGetHandleByUUID(f"{prefix}-{gpu.uuid}".encode(), ctypes.byref(handle))
+            if status == 0:
+                status = nvml.nvmlDeviceGetMemoryInfo(handle, ctypes.byref(memory))
+                break
         nvml.nvmlShutdown()  # reference-counted, so other users of NVML in this process are not affected
     if status != 0:
         log.debug("The free memory of %s is unknown, because NVML returned the error %d", gpu.name, status)

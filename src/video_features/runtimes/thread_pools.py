@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from .._utils.logs import log_and_ignore
-from .._utils.process import available_cpus, cpu_quota, is_user_worker, on_fork, set_cpu_share
+from .._utils.process import available_cpus, is_user_worker, on_fork, set_cpu_share
 
 log = logging.getLogger(__name__)
 
@@ -121,7 +121,7 @@ def get_num_cores() -> int:
         torch = _imported_torch()
         threads = default_num_cores() if torch is None else int(torch.get_num_threads())
         is_unconfigured_worker = is_user_worker() and threads >= _usable_cores()
-        _cores = 1 if is_unconfigured_worker else min(threads, cpu_quota() or threads)
+        _cores = 1 if is_unconfigured_worker else min(threads, available_cpus())
     return _cores
 
 
@@ -228,9 +228,9 @@ def default_num_cores() -> int:
 
 
 def _usable_cores() -> int:
-    """Return the number of physical cores within the affinity and the CPU quota."""
-    cores = _physical_cores() or available_cpus()
-    return min(cores, cpu_quota() or cores)
+    """Return the number of physical cores within the affinity, the CPU quota and `PYTHON_CPU_COUNT`."""
+    cpus = available_cpus()
+    return min(cpus, _physical_cores() or cpus)
 
 
 def _physical_cores(root: Path = Path("/")) -> int | None:
@@ -240,7 +240,6 @@ def _physical_cores(root: Path = Path("/")) -> int | None:
         with log_and_ignore(OSError, log, "Counting logical cores as physical ones"):
             files = [folder / f"cpu{cpu}/topology/thread_siblings_list" for cpu in os.sched_getaffinity(0)]
             return len({file.read_text(encoding="ascii") for file in files})
-        return len(os.sched_getaffinity(0))
     if sys.platform == "darwin":
         # On Apple silicon, level 0 is the performance cores.
         return _sysctl("hw.perflevel0.physicalcpu") or _sysctl("hw.physicalcpu")
