@@ -27,6 +27,7 @@ from .stored_texts import Configuration, WeightsName
 VERSIONS_LOG = ".video_features/code_versions"
 # How a class or a module is hashed. Releases up to 0.15 used scheme 1. The scheme does not affect model files.
 DIGEST_SCHEME = 2
+MAX_ALIAS_STEPS = 2  # in `weights_aliases`: without `read_ahead`, and then without comments and annotations
 
 
 def get_code_settings(provenance: Provenance) -> dict[str, Any]:
@@ -48,8 +49,10 @@ def list_versions(provenance: Provenance) -> set[str]:
     configuration = Configuration.parse(settings["configuration"], code.digest)
     for digest in filter(None, [code.digest, code.digest_without_paths, *code.aliases]):
         equivalent = settings | {"configuration": str(configuration.with_code(digest))}
-        aliased = {name: code.weights_aliases.get(value, value) for name, value in equivalent.items()}
-        versions |= {_hash_settings(equivalent), _hash_settings(aliased)}
+        versions.add(_hash_settings(equivalent))
+        for _ in range(MAX_ALIAS_STEPS):
+            equivalent = {name: code.weights_aliases.get(value, value) for name, value in equivalent.items()}
+            versions.add(_hash_settings(equivalent))
     return versions
 
 
