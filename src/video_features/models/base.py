@@ -24,6 +24,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
 
+from .._utils.introspection import get_signature
 from ..errors import SettingsError
 from ..extraction import AudioWindow, ExtractorCore, ImageTransform, ModelCard, Stream, StreamFields, Window, as_clip
 from ..extraction.inference.fast_mode import FastPolicy
@@ -135,7 +136,7 @@ class ModelFamily(ABC):
     def __init_subclass__(cls) -> None:
         """Give the subclass its own `Settings` dataclass, with a `model_name` if it has several checkpoints."""
         transform = vars(cls).get("transform")
-        if inspect.isfunction(transform) and len(inspect.signature(transform).parameters) == 1:
+        if inspect.isfunction(transform) and len(get_signature(transform).parameters) == 1:
             cls.transform = staticmethod(transform)  # a plain function, not a method
         base = cls.Settings
         if "__dataclass_fields__" not in vars(base):  # a nested class without the decorator would lose its settings
@@ -434,7 +435,7 @@ def _create_model(family: type[ModelFamily], settings: Any, *, predict: bool) ->
         "write `def __init__(self, settings)`, and call `super().__init__(settings)` in it",
         "make its other arguments class attributes or fields of `Settings`",
     ]
-    signature = inspect.signature(family)
+    signature = get_signature(family)
     keywords = {"predict": predict} if "predict" in signature.parameters else {}
     try:
         signature.bind(settings, **keywords)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Mapping
 from functools import cache
 from types import NoneType, UnionType
@@ -17,7 +18,8 @@ def build_from_json[T](cls: type[T], data: Mapping[str, Any]) -> T:
     values = {name: value for name, value in data.items() if name in field_types}
     for name, value in values.items():
         if not isinstance(value, field_types[name]):
-            raise ValueError(f"{name} is {type(value).__name__}, expected {cls.__annotations__[name]}")
+            expected = inspect.formatannotation(get_type_hints(cls)[name])
+            raise ValueError(f"{name} is {type(value).__name__}, expected {expected}")
     return cls(**values)
 
 

@@ -18,7 +18,17 @@ from ..messages import Hint, Message, Setting
 from .conflicts import check_conflicts
 from .lengths import parse_length
 from .player_defaults import AS_STORED_VALUES, resolve_auto
-from .shared import Effect, Group, get_shared, is_set, is_shared, keep_own_names, resolve_shared, shared_settings
+from .shared import (
+    Effect,
+    Group,
+    annotate_if_missing,
+    get_shared,
+    is_set,
+    is_shared,
+    keep_own_names,
+    resolve_shared,
+    shared_settings,
+)
 from .shared_values import SharedValues
 from .validation import BATCH_SIZE_BOUNDS, Bounds, check_bounds, check_choices
 
@@ -264,8 +274,7 @@ class FeatureSettings:
             raise SettingsError(f"{cls.__qualname__}: the name `shared` is reserved", hints=["rename this member"])
         keep_own_names(cls)
         for name in without:
-            # A dataclass does not treat a ClassVar as a field.
-            cls.__annotations__.setdefault(name, ClassVar[Any])
+            annotate_if_missing(cls, name)
 
     @classmethod
     def complete_given(cls, given: dict[str, Any]) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from .._utils.data_frames import COLUMN_HINT, SAVE_HINT, reject_data_frame
+from .._utils.introspection import get_annotations
 from .._utils.option_names import BOOLEANS
 from ..errors import SettingsError, short_repr
 from ..messages import Hint, Message, Setting, join_messages
@@ -323,7 +324,8 @@ def get_ordered_fields(cls: type[Any]) -> list[dataclasses.Field[Any]]:
     Raises SettingsError for a plain field.
     """
     check_declarations(cls)
-    fields = sorted(dataclasses.fields(cls), key=lambda field: field.name not in cls.__annotations__)
+    own_names = get_annotations(cls)
+    fields = sorted(dataclasses.fields(cls), key=lambda field: field.name not in own_names)
     return sorted(fields, key=lambda field: not is_model_field(field))
 
 

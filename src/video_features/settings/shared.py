@@ -10,12 +10,12 @@ Code that does not know a family's class therefore reads `settings.shared.window
 from __future__ import annotations
 
 import copy
-import inspect
 from dataclasses import Field
 from enum import Enum, auto
 from functools import lru_cache
-from typing import Any, ClassVar, get_type_hints
+from typing import Any, ClassVar
 
+from .._utils.introspection import evaluate_type_hints, get_annotations
 from .player_defaults import DECODING_CORRECTIONS
 
 
@@ -100,7 +100,7 @@ _names_by_group: dict[Group, list[str]] = {group: [] for group in Group}
 
 def shared_settings[Class: type[Any]](cls: Class) -> Class:
     """Register the settings that a base class adds. Put this above `@dataclass`."""
-    for name in inspect.get_annotations(cls):
+    for name in get_annotations(cls):
         field = cls.__dataclass_fields__[name]
         if field.metadata:  # not a ClassVar
             assert field.metadata["group"] is not None, f"{name} needs a group"
@@ -189,9 +189,16 @@ def keep_own_names(cls: type[Any]) -> None:
             continue
         if owner is cls:
             # Without an annotation, `@dataclass` would inherit the shared field and hide the class's attribute.
-            cls.__annotations__.setdefault(name, ClassVar[Any])
+            annotate_if_missing(cls, name)
         else:
             _redeclare(cls, name, owner)
+
+
+def annotate_if_missing(cls: type[Any], name: str) -> None:
+    """Annotate a name as a `ClassVar`, which a dataclass does not treat as a field, unless it has an annotation."""
+    annotations = get_annotations(cls)
+    annotations.setdefault(name, ClassVar[Any])
+    cls.__annotations__ = annotations
 
 
 def _redeclare(cls: type[Any], name: str, mixin: type) -> None:
@@ -204,10 +211,10 @@ def _redeclare(cls: type[Any], name: str, mixin: type) -> None:
         return
     is_setting = isinstance(member, Field) and bool(member.metadata)
     if is_setting:
-        cls.__annotations__[name] = get_type_hints(mixin)[name]
+        cls.__annotations__ = get_annotations(cls) | {name: evaluate_type_hints(mixin)[name]}
         setattr(cls, name, copy.copy(member))
     else:  # a constant or a method, which must not become a field
-        cls.__annotations__[name] = ClassVar[Any]
+        cls.__annotations__ = get_annotations(cls) | {name: ClassVar[Any]}
         setattr(cls, name, vars(mixin)[name])
 
 

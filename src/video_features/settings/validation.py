@@ -10,7 +10,6 @@ from __future__ import annotations
 import dataclasses
 import difflib
 import functools
-import inspect
 import math
 import numbers
 import re
@@ -19,6 +18,7 @@ import typing
 from collections.abc import Iterable, Sequence
 from typing import Any, Literal, Union, get_args, get_origin
 
+from .._utils.introspection import evaluate_type_hints, get_annotations
 from .._utils.option_names import to_option
 from ..errors import SettingsError, short_repr
 from ..messages import ALIASES, Message, Setting, to_message
@@ -73,7 +73,7 @@ def get_bounds(cls: type, name: str) -> Bounds | None:
 
 
 def check_declarations(cls: type) -> None:
-    """Raise SettingsError if a settings class has a plain dataclass field, such as `scale: float = 2.0`."""
+    """Raise SettingsError if a settings class has a plain field, such as `scale: float = 2.0`, or an undefined type."""
     for field in dataclasses.fields(cls):
         if "changes_values" not in field.metadata:
             default = "DEFAULT" if field.default is dataclasses.MISSING else repr(field.default)
@@ -81,6 +81,15 @@ def check_declarations(cls: type) -> None:
                 f"the field {field.name} of the model's Settings is not declared as a setting",
                 hints=[f'import setting from video_features.settings, and assign setting({default}, "Help text.")'],
             )
+        if _has_undefined_name(get_type_hints(cls)[field.name]):
+            raise SettingsError(
+                f"the type of the model's setting {field.name} is not defined at run time, but is needed to parse it",
+                hints=["import the type outside of `if TYPE_CHECKING:`"],
+            )
+
+
+def _has_undefined_name(annotation: Any) -> bool:
+    return isinstance(annotation, typing.ForwardRef) or any(map(_has_undefined_name, get_args(annotation)))
 
 
 def check_bounds(settings: Any) -> None:
@@ -123,7 +132,7 @@ def check_number(
 @functools.cache
 def get_type_hints(cls: type) -> dict[str, Any]:
     """Return {field: type}. Cached, because resolving annotations takes as long as decoding a small video."""
-    return typing.get_type_hints(cls)
+    return evaluate_type_hints(cls)
 
 
 def union_members(annotation: Any) -> tuple[Any, ...]:
@@ -150,8 +159,8 @@ def get_choices(cls: type) -> dict[str, tuple[Any, ...]]:
     choices: dict[str, tuple[Any, ...]] = {}
     for base in reversed(cls.__bases__):
         choices |= get_choices(base)
-    for name, annotation in inspect.get_annotations(cls, eval_str=True).items():
-        if values := literal_values(annotation):
+    for name in get_annotations(cls):
+        if values := literal_values(get_type_hints(cls)[name]):
             choices[name] = values
     for name in list(choices):
         if is_shadowed(cls, name):  # the family reuses the name, so the built-in setting's choices do not apply
