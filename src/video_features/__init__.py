@@ -14,6 +14,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from ._utils.eager_imports import keep_imports_eager
 from .errors import MediaError, OutputError, ServerError, SettingsError, VideoFeaturesError, WeightsError
 
 if TYPE_CHECKING:
@@ -120,6 +121,8 @@ __all__ = [
 ]
 
 __version__ = "0.17.0"
+
+keep_imports_eager()
 
 # These names are imported without `api`, which is slow to import. A training job may only need to read features.
 _READER_MODULES = {

@@ -197,7 +197,7 @@ def test_recipe_writes_the_files_of_all_linked_versions():
     assert {path.stem: np.load(path).item() for path in Path("out/counts").glob("*.npy")} == {"a": 1, "b": 2}
 
 
-def test_assume_unchanged_covers_a_comment_but_neither_time_steps_nor_results():
+def test_assume_unchanged_covers_an_unused_line_but_neither_time_steps_nor_results():
     def write_level(hop, source):
         Path("hop.txt").write_text(hop)
         Path(f"level{hop}.py").write_text(source)
@@ -208,7 +208,7 @@ def test_assume_unchanged_covers_a_comment_but_neither_time_steps_nor_results():
     assert run(write_level("1", LEVEL), ["a.wav"], runtime="torch") == ["done"]
     assert "hop_seconds was 1 and is 0.5" in get_conflict(write_level("0.5", LEVEL), "a.wav", **assume)
     assert "other results" in get_conflict(write_level("1", LEVEL.replace("Avg", "Max")), "a.wav", **assume)
-    assert run(write_level("1", LEVEL + "# a comment"), ["a.wav"], **assume) == ["skipped"]
+    assert run(write_level("1", LEVEL + "UNUSED = 1"), ["a.wav"], **assume) == ["skipped"]
 
 
 def test_class_resumes_after_its_folder_has_moved():

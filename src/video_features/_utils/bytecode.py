@@ -6,13 +6,15 @@ from collections.abc import Iterator
 from functools import cached_property, lru_cache
 from types import CodeType
 
+ANNOTATE_FUNCTION = "__annotate__"  # the name of the function into which Python compiles annotations
 
-def iter_instructions(code: CodeType) -> Iterator[dis.Instruction]:
+
+def iter_instructions(code: CodeType, *, annotations: bool = True) -> Iterator[dis.Instruction]:
     """Yield the instructions of a function, and of the functions and comprehensions within it."""
-    yield from _disassemble(code)
+    yield from disassemble(code)
     for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from iter_instructions(constant)
+        if isinstance(constant, CodeType) and (annotations or constant.co_name != ANNOTATE_FUNCTION):
+            yield from iter_instructions(constant, annotations=annotations)
 
 
 def iter_method_code(cls: type) -> Iterator[CodeType]:
@@ -35,5 +37,5 @@ def reads_name(code: CodeType, name: str) -> bool:
 
 
 @lru_cache(maxsize=256)  # a run hashes its model several times
-def _disassemble(code: CodeType) -> tuple[dis.Instruction, ...]:
+def disassemble(code: CodeType) -> tuple[dis.Instruction, ...]:
     return tuple(dis.get_instructions(code))

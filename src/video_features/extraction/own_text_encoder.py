@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import Any
 
 import numpy as np
 
+from .._utils.introspection import get_signature
 from ..errors import SettingsError, pluralize, short_repr
 from ..runtimes.base import Array
 from ..runtimes.devices import CPU, Device
@@ -24,7 +24,7 @@ def find_embed_texts(family: object) -> EmbedTexts | None:
     """Return a model's `embed_texts`. A method of that name with other parameters is the model's own helper."""
     method: Any = getattr(family, "embed_texts", None)
     try:
-        signature = inspect.signature(method)
+        signature = get_signature(method)
         signature.bind("model", "texts")
     except TypeError, ValueError:
         return None

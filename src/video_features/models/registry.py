@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, cast, overload
 
 from .. import models
 from .._utils.hints import names_unsupported_libraries
+from .._utils.introspection import resolve_lazy_import
 from .._utils.plugins import find_builtin_modules, warn_shadowed_builtin, with_entry_points
 from .._utils.printable import PrintableDict
 from .._utils.signals import signals_blocked
@@ -126,7 +127,7 @@ def family(name: FeatureRef) -> type[ModelFamily]:
 
 def find_family(module: ModuleType, name: str) -> type[ModelFamily]:
     """Return the class in a module that defines a feature. Raises SettingsError if there is none."""
-    for member in vars(module).values():
+    for member in map(resolve_lazy_import, list(vars(module).values())):
         if isinstance(member, type) and hasattr(member, "build_model") and getattr(member, "name", None) == name:
             return cast("type[ModelFamily]", member)
     raise SettingsError(

@@ -13,6 +13,7 @@ from types import FunctionType, MethodType, ModuleType
 from typing import TYPE_CHECKING, Any
 
 from ..._utils.bytecode import iter_instructions
+from ..._utils.introspection import get_signature
 from ..._utils.logs import log_and_ignore
 from ...storage.atomic_write import short_hash
 
@@ -93,7 +94,7 @@ def set_evaluation_mode(module: nn.Module) -> None:
 
 def _has_standard_mode_methods(cls: type[nn.Module]) -> bool:
     """`eval` calls each submodule's `train(False)`. Some classes, such as Ultralytics' YOLO, then start to train."""
-    return "mode" in inspect.signature(cls.train).parameters and len(inspect.signature(cls.eval).parameters) == 1
+    return "mode" in get_signature(cls.train).parameters and len(get_signature(cls.eval).parameters) == 1
 
 
 def may_use_torch(load_model: Callable[..., Any]) -> bool:

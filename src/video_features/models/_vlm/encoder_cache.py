@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import functools
 import hashlib
-import inspect
 import uuid
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -13,6 +12,8 @@ from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor, nn
+
+from ..._utils.introspection import get_signature
 
 # Through these methods, the chat models of transformers run their vision encoder and its projection.
 ENCODER_METHODS = ("get_image_features", "get_video_features")
@@ -57,7 +58,7 @@ class EncoderCache:
         def encode_once(*arguments: Any, **keywords: Any) -> Any:
             if self._is_encoding:  # Qwen's method for videos calls its method for images
                 return encode(*arguments, **keywords)
-            bound = inspect.signature(encode).bind(*arguments, **keywords)
+            bound = get_signature(encode).bind(*arguments, **keywords)
             bound.apply_defaults()
             key = _describe([encode.__name__, bound.arguments])
             if key in self._entries:

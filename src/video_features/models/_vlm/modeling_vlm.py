@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import logging
 import math
 from collections.abc import Mapping, Sequence
@@ -13,6 +12,7 @@ import torch
 from torch import Tensor, nn
 from transformers import DynamicCache
 
+from ..._utils.introspection import get_signature
 from ..._utils.log_once import log_once
 from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError, SettingsError
@@ -50,7 +50,7 @@ class ChatModel(nn.Module):
         if (folder / GENERATION_CONFIG).is_file():
             self.model.generation_config = load_component("GenerationConfig", folder)
         self._text_config = self.model.config.get_text_config()
-        self._parameter_names = set(inspect.signature(self.model.forward).parameters)
+        self._parameter_names = set(get_signature(self.model.forward).parameters)
         self._yes_tokens = self.prompter.find_word_tokens("yes")
         self._no_tokens = self.prompter.find_word_tokens("no")
         self.encoder_cache = EncoderCache()

@@ -11,6 +11,7 @@ import json
 import logging
 from dataclasses import replace
 from functools import cache
+from itertools import pairwise
 from pathlib import Path
 
 from ...errors import SettingsError
@@ -25,6 +26,7 @@ from ...outputs.stored_texts import Configuration, ContentDigest, ContentKind
 from ...storage.paths.locations import is_file, is_folder
 from ...weights import Weights
 from ...weights.resolve import resolve_weights, verify_weights
+from .bare_code import to_bare_source
 from .base import CustomFeature, ModelIdentity
 from .model_file import without_read_ahead
 from .path_rules import list_local_checkpoints
@@ -112,13 +114,18 @@ def _describe_other_checkpoints(extractor: ExtractorCore, feature: CustomFeature
 
 
 def _hash_declared_sources(feature: CustomFeature) -> dict[str, str]:
-    """Return {SHA-256: SHA-256 without `read_ahead`} for the Python files that a model declares as weights."""
+    """Return the equivalent hashes of the Python files that a model declares as weights.
+
+    A file's SHA-256 maps to its SHA-256 without `read_ahead`, which maps to that without comments and annotations.
+    """
     hashes = {}
     for weights in list_local_checkpoints(feature.family).values():
         if weights.source.endswith(".py") and is_file(Path(weights.source)):
             source = Path(weights.source).read_bytes()
-            hashes[hashlib.sha256(source).hexdigest()] = hashlib.sha256(without_read_ahead(source)).hexdigest()
-    return {actual: alias for actual, alias in hashes.items() if actual != alias}
+            forms = [source, without_read_ahead(source), to_bare_source(without_read_ahead(source))]
+            for form, simpler in pairwise(dict.fromkeys(forms)):
+                hashes[hashlib.sha256(form).hexdigest()] = hashlib.sha256(simpler).hexdigest()
+    return hashes
 
 
 def _hash_file_settings(extractor: ExtractorCore) -> dict[str, str]:

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 from types import ModuleType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from ..._utils.signals import signals_blocked
 from ...errors import SettingsError, describe_os_error, format_exception
@@ -24,6 +24,7 @@ from ...messages import shell_quote, to_message
 from ...results.selectors import FILE_ARGUMENT
 from ...storage.atomic_write import short_hash
 from ...storage.http.hub_timeouts import cap_hub_timeouts
+from .bare_code import to_bare_source
 from .base import CustomFeature, ModelIdentity
 from .library_paths import is_library_path
 from .stale_imports import runs_older_code
@@ -75,13 +76,19 @@ def open_model_file(argument: str) -> CustomFeature:
     # Hash the code, file by file and as a whole, so that outputs of an edited model are recognized.
     identity = ModelIdentity(parts={path.name: short_hash(repr((source, class_name))), **import_digests})
     digest = short_hash(repr((source, class_name, file.imports)), 16)
-    imported = [other.read_bytes() for other in _find_imports(path, source, folders).values()]
-    if not any(map(_uses_read_ahead, [source, *imported])):
-        imports = sorted(hashlib.sha256(without_read_ahead(text)).hexdigest() for text in imported)
-        alias = short_hash(repr((without_read_ahead(source), class_name, imports)), 16)
-        identity.aliases = [] if alias == digest else [alias]
-    feature_name = getattr(vars(module)[class_name], "name", "")
+    sources = [source, *(other.read_bytes() for other in _find_imports(path, source, folders).values())]
+    if not any(map(_uses_read_ahead, sources)):
+        sources = [without_read_ahead(text) for text in sources]
+    bare_sources = [to_bare_source(text) for text in sources]
+    identity.aliases = sorted({_hash_sources(sources, class_name), _hash_sources(bare_sources, class_name)} - {digest})
+    feature_name = getattr(getattr(module, class_name), "name", "")
     return CustomFeature(feature_name, file.load_family, digest, argument, identity)
+
+
+def _hash_sources(sources: Sequence[bytes], class_name: str) -> str:
+    """Return the digest that a model has if these are the sources of its file and of the modules that it imports."""
+    imports = sorted(hashlib.sha256(text).hexdigest() for text in sources[1:])
+    return short_hash(repr((sources[0], class_name, imports)), 16)
 
 
 def without_read_ahead(source: bytes) -> bytes:
@@ -168,19 +175,25 @@ def _list_user_folders() -> list[Path]:
     return [Path(folder).resolve() for folder in sys.path if not is_library_path(folder)]
 
 
-def hash_module_files(name: str) -> list[str]:
-    """Return the digests of a user's module and of the user's modules that it imports, or [] for a library."""
+class ModuleDigests(NamedTuple):
+    exact: list[str]
+    bare: list[str]  # without comments and annotations
+
+
+def hash_module_files(name: str) -> ModuleDigests:
+    """Return the digests of a user's module and of the user's modules that it imports. A library has none."""
     files = _find_imports(None, f"import {name}".encode(), _list_user_folders())
-    digests = []
+    exact, bare = [], []
     for module_name, file in files.items():
-        digest = _hash_file(file)
+        prefix = ""
         if runs_older_code(module_name, file):
             hint = "reload it with importlib.reload, or restart Python"
             log.warning(to_message(f"{file} has changed since it was imported, so its old code runs", hints=[hint]))
             # Alter the digest, so that outputs of the old code are not mistaken for outputs of the edited file.
-            digest = f"before {digest}"
-        digests.append(digest)
-    return sorted(digests)
+            prefix = "before "
+        exact.append(prefix + _hash_file(file))
+        bare.append(prefix + hashlib.sha256(to_bare_source(file.read_bytes())).hexdigest())
+    return ModuleDigests(sorted(exact), sorted(bare))
 
 
 def _hash_file(file: Path) -> str:
@@ -192,6 +205,8 @@ def _choose_class(module: ModuleType, file: str, requested: str | None) -> str:
 
     `requested` is a class name, a feature name, or None.
     """
+    if requested is not None:
+        getattr(module, requested, None)  # runs a lazy import of the class
     families = _find_families(module)  # {class name: model class}, including imported classes
     if requested is not None and requested in families:
         return requested

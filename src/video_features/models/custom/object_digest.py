@@ -5,6 +5,9 @@ and it omits the code of imported functions.
 
 The walk stops at our own objects. A function or class of this package counts as its name, and an instance as
 `to_meaning` describes it. Any other change of what is hashed needs a new `DIGEST_SCHEME`.
+
+Comments and annotations can change a digest, through source files and bytecode. A model therefore also gets a "bare"
+digest without them, as an alias under which its outputs are recognized.
 """
 
 from __future__ import annotations
@@ -26,8 +29,10 @@ from typing import Any
 import numpy as np
 
 from ..._utils.bytecode import iter_instructions, reads_name
+from ..._utils.introspection import resolve_lazy_import
 from ..._utils.logs import log_and_ignore
 from ..extractor import Extractor, get_core
+from .bare_code import to_bare_code
 from .base import CustomFeature, ModelIdentity
 from .equivalents import describe_array, extends_our_dataclass, to_meaning
 from .library_paths import is_library_path, is_our_path
@@ -43,6 +48,7 @@ MAX_NAMED_FIELDS = 200  # every sidecar file stores a hash for each field
 CYCLE = b"cycle"  # the digest of an object where it refers to itself, directly or indirectly
 SCALAR_TYPES = (str, int, float, complex, bytes, type(None))
 MODULE_TABLES = ("_parameters", "_buffers", "_modules", "_forward_hooks", "_forward_pre_hooks")
+FIELD_TABLES = ("__pydantic_fields__", "__struct_defaults__")  # where pydantic and msgspec keep a class's defaults
 
 EntryReader = Callable[[Container], dict[Any, Any]]
 
@@ -82,9 +88,8 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
         )
         identity.checkpoints = hasher.hash_checkpoints()
         ignores_read_ahead = hasher.has_unused_read_ahead()
-        if ignores_read_ahead:
-            identity.aliases = [hasher.restart(ignores_read_ahead=True).hash_model(model)]
-            identity.aliases_without_paths = [hasher.restart(path_rule, ignores_read_ahead=True).hash_model(model)]
+        identity.aliases = sorted(hasher.hash_aliases(model, None) - {digest})
+        identity.aliases_without_paths = sorted(hasher.hash_aliases(model, path_rule) - {digest_without_paths})
         identity.details = hasher.restart(path_rule, ignores_read_ahead=ignores_read_ahead).hash_details(model, parts)
     return digest, replace(
         identity,
@@ -147,25 +152,41 @@ def list_module_parts(model: Any) -> dict[str, object]:
 
 class _ObjectHasher:
     def __init__(
-        self, path_rule: PathRule | None = None, *, feature: str = "", ignores_read_ahead: bool = False
+        self,
+        path_rule: PathRule | None = None,
+        *,
+        feature: str = "",
+        ignores_read_ahead: bool = False,
+        is_bare: bool = False,
     ) -> None:
         self._path_rule = path_rule
         self._feature = feature
         self._ignores_read_ahead = ignores_read_ahead
+        self._is_bare = is_bare
         self._hash_module_files = cache(hash_module_files)
         self.containers: dict[int, Container] = {}  # the mutable containers that were read, by id
         # {id: (object, digest)}. Keeping each object alive prevents another object from getting the same id.
         self._seen: dict[int, tuple[Any, bytes]] = {}
 
-    def restart(self, path_rule: PathRule | None = None, *, ignores_read_ahead: bool = False) -> _ObjectHasher:
+    def restart(
+        self, path_rule: PathRule | None = None, *, ignores_read_ahead: bool = False, is_bare: bool = False
+    ) -> _ObjectHasher:
         """Return a new hasher that reuses only the digests of source files, parameters and large arrays."""
-        hasher = _ObjectHasher(path_rule, feature=self._feature, ignores_read_ahead=ignores_read_ahead)
+        hasher = _ObjectHasher(path_rule, feature=self._feature, ignores_read_ahead=ignores_read_ahead, is_bare=is_bare)
         hasher._hash_module_files = self._hash_module_files
         hasher._seen = {key: (value, digest) for key, (value, digest) in self._seen.items() if _is_bulk_data(value)}
         return hasher
 
     def hash_model(self, model: object) -> str:
         return self.hash(model).hex()[:16]
+
+    def hash_aliases(self, model: object, path_rule: PathRule | None) -> set[str]:
+        """Return the digests of the hashed model without an unused `read_ahead`, and also in its bare form."""
+        ignores_read_ahead = self.has_unused_read_ahead()
+        hashers = [self.restart(path_rule, ignores_read_ahead=ignores_read_ahead, is_bare=True)]
+        if ignores_read_ahead:
+            hashers.append(self.restart(path_rule, ignores_read_ahead=True))
+        return {hasher.hash_model(model) for hasher in hashers}
 
     def rehash(self, model: object) -> str:
         """Return the digest that a model has now, or "" if a run has left something in it that cannot be hashed."""
@@ -219,6 +240,7 @@ class _ObjectHasher:
 
     def _iter_details(self, name: str, value: Any, visited: set[object]) -> Iterator[tuple[str, object]]:
         """Split a function into its code and the variables that it uses, and a config object into its fields."""
+        value = _resolve_if_importable(value)
         if isinstance(value, FunctionType | staticmethod):
             value = inspect.unwrap(value)
         if isinstance(value, FunctionType) and not is_library_path(value.__code__.co_filename):
@@ -244,6 +266,7 @@ class _ObjectHasher:
 
     def hash(self, value: Any) -> bytes:
         """Return the SHA-256 digest of a value and, recursively, of everything that it refers to."""
+        value = _resolve_if_importable(value)
         if self._path_rule is not None and isinstance(value, str | PurePath):
             value = self._path_rule(value)  # mask file paths that must not affect the digest
         if isinstance(value, SCALAR_TYPES):
@@ -286,13 +309,13 @@ class _ObjectHasher:
         if isinstance(value, dict):
             return list(self._read(value).items())
         if isinstance(value, ModuleType):
-            return [value.__name__, self._hash_module_files(value.__name__)]
+            return [value.__name__, self._hash_files(value.__name__)]
         if isinstance(value, type):
             return self._list_class_parts(value)
         if isinstance(value, FunctionType):
-            return _list_function_parts(value, self._read, self._hash_module_files)
+            return self._list_function_parts(value)
         if isinstance(value, CodeType):
-            return [value.co_code, value.co_consts, value.co_names]
+            return to_bare_code(value) if self._is_bare else [value.co_code, value.co_consts, value.co_names]
         if isinstance(value, MethodType):
             return [value.__func__, value.__self__]
         if isinstance(value, staticmethod | classmethod):
@@ -311,14 +334,47 @@ class _ObjectHasher:
         members = {
             name: item
             for name, item in self._read(cls).items()
-            if not name.startswith("__") or inspect.isfunction(item)
+            if not name.startswith("__") or inspect.isfunction(item) or (self._is_bare and name in FIELD_TABLES)
         }
         if self._ignores_read_ahead and _sets_read_ahead(cls):
             members.pop("read_ahead", None)
         if extends_our_dataclass(cls):  # generated methods such as `__init__` list our fields too
             members = {name: item for name, item in members.items() if not _is_generated(item)}
-            members.pop("__annotate_func__", None)  # since Python 3.14; it captures the class's dictionary
+        if self._is_bare or extends_our_dataclass(cls):
+            members.pop("__annotate_func__", None)  # it captures the class's dictionary, which has its line number
         return [cls.__bases__, sorted(members.items())]
+
+    def _list_function_parts(self, function: FunctionType) -> list[Any]:
+        """Return the values to hash for a function.
+
+        Our functions are hashed by name, and a library's by name and closure. A user's function is hashed by its code,
+        defaults and closure, and by the globals and modules that it uses.
+        """
+        if _is_our_public_function(function):
+            return [function.__qualname__]
+        captured = [value for cell in function.__closure__ or () for value in self._read(cell).values()]
+        code = function.__code__
+        if is_library_path(code.co_filename):
+            return [function.__qualname__, captured]
+        namespace = self._read(function.__globals__)
+        used = []
+        for instruction in iter_instructions(code, annotations=not self._is_bare):
+            if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
+                used.append(namespace.get(instruction.argval))
+            elif instruction.opname == "IMPORT_NAME":
+                used.append(self._hash_files(instruction.argval))
+        return [code, function.__defaults__, function.__kwdefaults__, captured, used]
+
+    def _hash_files(self, module_name: str) -> list[str]:
+        digests = self._hash_module_files(module_name)
+        return digests.bare if self._is_bare else digests.exact
+
+
+def _resolve_if_importable(value: object) -> object:
+    """Run a lazy import. If that fails, keep the placeholder: the model may work without ever using the name."""
+    with log_and_ignore(Exception, log, "A lazy import of the model fails"):  # raised by the user's modules
+        return resolve_lazy_import(value)
+    return value
 
 
 def _sets_read_ahead(value: object) -> bool:
@@ -361,34 +417,6 @@ def _is_our_public_function(function: FunctionType) -> bool:
 
 def _is_generated(member: object) -> bool:
     return inspect.isfunction(member) and inspect.unwrap(member).__code__.co_filename == "<string>"
-
-
-def _list_function_parts(
-    function: FunctionType, read: EntryReader, hash_files: Callable[[str], list[str]]
-) -> list[Any]:
-    """Return the values to hash for a function.
-
-    Our functions are hashed by name, and a library's by name and closure. A user's function is hashed by its code,
-    defaults and closure, and by the globals and modules that it uses.
-
-    Args:
-        read: Returns the entries of a closure cell or a dict, as they were before any forward pass.
-        hash_files: Returns the digests of a module's source files, given the module's name.
-    """
-    if _is_our_public_function(function):
-        return [function.__qualname__]
-    captured = [value for cell in function.__closure__ or () for value in read(cell).values()]
-    code = function.__code__
-    if is_library_path(code.co_filename):
-        return [function.__qualname__, captured]
-    namespace = read(function.__globals__)
-    used = []
-    for instruction in iter_instructions(code):
-        if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
-            used.append(namespace.get(instruction.argval))
-        elif instruction.opname == "IMPORT_NAME":
-            used.append(hash_files(instruction.argval))
-    return [code, function.__defaults__, function.__kwdefaults__, captured, used]
 
 
 def _list_instance_parts(value: Any, read: EntryReader) -> list[Any]:
