@@ -19,10 +19,8 @@ NEWEST_TESTS ?= tests/weights tests/runtimes tests/models tests/media tests/cutt
 # Loading checkpoints and converting models: that is what new releases of PyTorch break.
 NEWEST_SMOKE_TESTS := -m "not sweep" tests/weights/test_weights.py tests/weights/test_checkpoint_formats.py \
 	tests/runtimes/test_runtimes.py tests/runtimes/test_winograd.py tests/models/test_model_parity.py::test_resnet \
-	tests/models/test_warm_runs.py::test_warm_run_imports_no_model_library
-PYAV_TESTS := tests/media/test_pyav_versions.py
-NEWEST_SMOKE_TESTS += $(PYAV_TESTS)
-PYAV_18 := $(VENV)/pyav-18
+	tests/models/test_warm_runs.py::test_warm_run_imports_no_model_library tests/media/test_pyav_versions.py \
+	tests/models/test_lazy_imports.py
 # Playwright 1.65 and 1.66 send a command that Firefox lacks, up to 157 at least. Chromium's tests have the newest.
 FIREFOX_PLAYWRIGHT := $(VENV)/playwright-1.64
 LOWEST := .venv-lowest
@@ -65,7 +63,7 @@ export GLIBC_TUNABLES := glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_
 export PATH := $(PATH):$(CURDIR)/$(BIN)
 
 .PHONY: demo test test-skipped test-tools test-slow test-all lint test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
-.PHONY: debian-packages test-firefox smoke-newest smoke-pyav test-nfs test-servers test-images smoke-image lint-workflows doctor test-published docs dist clean
+.PHONY: debian-packages test-firefox smoke-newest test-nfs test-servers test-images smoke-image lint-workflows doctor test-published docs dist clean
 
 demo: $(DEMO)
 	$(BIN)/video-features demo
@@ -129,12 +127,6 @@ test-newest: | $(UV)
 # A second test process would spend most of its time compiling the same modules.
 smoke-newest:
 	$(MAKE) test-newest PARALLEL= NEWEST_TESTS='$(NEWEST_SMOKE_TESTS)'
-
-# `make test` has the newest PyAV, as users do, and test-lowest has 17.
-smoke-pyav: $(READY)
-	$(INSTALL) --no-deps --upgrade --target $(PYAV_18) 'av==18.*'
-	PYTHONPATH=$(CURDIR)/$(PYAV_18) $(BIN)/python -c 'import av; assert av.__version__.startswith("18.")'
-	PYTHONPATH=$(CURDIR)/$(PYAV_18) $(BIN)/pytest $(JUNIT) $(PYAV_TESTS)
 
 # The core comes first, because some extras need newer versions of its dependencies.
 # The test tools may then upgrade nothing but tqdm and packaging.

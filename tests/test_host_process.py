@@ -222,7 +222,6 @@ def test_tf32_flags_are_restored(precision: str, allowed: bool) -> None:
         assert (torch.get_float32_matmul_precision(), torch.backends.cudnn.allow_tf32) == (precision, True)
 
 
-@pytest.mark.skipif(not hasattr(torch.backends, "fp32_precision"), reason="needs PyTorch 2.9")
 def test_precision_of_each_operation_is_restored() -> None:
     matmul, convolution = torch.backends.cuda.matmul, torch.backends.cudnn.conv
     with allow_tf32(True):
@@ -233,7 +232,6 @@ def test_precision_of_each_operation_is_restored() -> None:
         assert (matmul.fp32_precision, convolution.fp32_precision) == ("tf32", "ieee")
 
 
-@pytest.mark.skipif(not hasattr(torch.backends, "fp32_precision"), reason="needs PyTorch 2.9")
 @pytest.mark.parametrize("parent", [torch.backends, torch.backends.cudnn], ids=["all", "cudnn"])
 @pytest.mark.parametrize(("precision", "allowed", "expected"), [("tf32", False, "ieee"), ("ieee", True, "tf32")])
 def test_tf32_overrides_an_inherited_precision(parent: Any, precision: str, allowed: bool, expected: str) -> None:

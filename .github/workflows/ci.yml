@@ -53,7 +53,6 @@ jobs:
           - {python: "3.14", targets: test}
           - {python: "3.15", targets: test}
           - {python: "3.14", targets: test-tools test-slow}
-          - {python: "3.14", targets: smoke-pyav}
           - {python: "3.15", targets: smoke-newest}
     runs-on: ubuntu-latest
     timeout-minutes: 90

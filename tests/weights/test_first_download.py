@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import json
 import logging
 import os
@@ -12,7 +11,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-import huggingface_hub
 import numpy as np
 import pytest
 from click.testing import CliRunner
@@ -231,8 +229,6 @@ def test_open_clip_model_with_files_in_another_repository(first: str, open_clip_
 
 
 def test_bar_of_a_download_is_labeled_with_the_file_name(hub: Hub, monkeypatch: pytest.MonkeyPatch) -> None:
-    if "tqdm_class" not in inspect.signature(huggingface_hub.hf_hub_download).parameters:
-        pytest.skip("this version of huggingface_hub draws its own bar")
     hub.commits["1" * 40] = {"model.safetensors": b"weights"}
     terminal = Terminal()
     monkeypatch.setattr(sys, "stderr", terminal)

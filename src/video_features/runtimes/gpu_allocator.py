@@ -100,10 +100,7 @@ def _set_options(options: str) -> None:
     """Set allocator options directly. An environment variable may come too late, and would affect child processes."""
     import torch
 
-    if hasattr(torch._C, "_accelerator_setAllocatorSettings"):
-        torch._C._accelerator_setAllocatorSettings(options)
-    else:
-        torch.cuda.memory._set_allocator_settings(options)
+    torch._C._accelerator_setAllocatorSettings(options)
 
 
 def retry_with_spilling[T](function: Callable[[], T]) -> T:

@@ -60,8 +60,6 @@ STATELESS_CODE = {
         "model.CLIP",
         "modified_resnet",
         "transformer.Attention",
-        "transformer.LayerNorm",  # this class and the next are in `layers` in newer versions
-        "transformer.QuickGELU",
         "transformer.ResidualAttentionBlock",
         "transformer.Transformer",
         "transformer.VisionTransformer",

@@ -258,21 +258,18 @@ def allow_tf32(allowed: bool, *, convolutions: bool = False) -> Iterator[None]:
 
     With `convolutions`, cuDNN may use TF32 even if matrix products are not `allowed` to.
 
-    PyTorch has two interfaces: the `allow_tf32` flags and, since 2.9, an `fp32_precision` for each operation. Setting a
+    PyTorch has two interfaces: the `allow_tf32` flags, and an `fp32_precision` for each operation. Setting a
     flag overwrites the precisions, and reading a flag raises an error if the precisions contradict it. Models and
     torch.compile use both interfaces, so both are set.
     """
     backends: Any = torch.backends
-    precisions = {}  # {operation on a GPU: its new precision}
-    operations = []
-    if hasattr(backends, "fp32_precision"):
-        cudnn_precision = "tf32" if allowed or convolutions else "ieee"
-        precisions = {
-            backends.cuda.matmul: "tf32" if allowed else "ieee",
-            backends.cudnn.conv: cudnn_precision,
-            backends.cudnn.rnn: cudnn_precision,
-        }
-        operations = [*precisions, backends.mkldnn.matmul]
+    cudnn_precision = "tf32" if allowed or convolutions else "ieee"
+    precisions = {  # {operation on a GPU: its new precision}
+        backends.cuda.matmul: "tf32" if allowed else "ieee",
+        backends.cudnn.conv: cudnn_precision,
+        backends.cudnn.rnn: cudnn_precision,
+    }
+    operations = [*precisions, backends.mkldnn.matmul]
     saved_precisions = [operation.fp32_precision for operation in operations]
     # With all precisions at "ieee", reading `cudnn.allow_tf32` raises only if the flag is True.
     for operation in operations:

@@ -107,7 +107,7 @@ def _http_options() -> dict[str, Any]:
     # The default total timeout would abort long downloads after 5 minutes.
     timeout = aiohttp.ClientTimeout(total=None, **limits)
     options: dict[str, Any] = {"timeout": timeout, "client_kwargs": {"request_class": Request}}
-    if "retries" in inspect.signature(HTTPFileSystem.__init__).parameters:  # older versions never retry
+    if "retries" in inspect.signature(HTTPFileSystem.__init__).parameters:  # since fsspec 2027.1
         options["retries"] = 0  # fsspec's retries would multiply ours, and log the URL with its secrets
     return options
 
@@ -141,8 +141,7 @@ def find_files(
 
 def _find(filesystem: Any, root: str, max_depth: int | None, name_start: str) -> list[str]:
     if name_start and "prefix" in inspect.signature(filesystem.find).parameters:  # S3, Google Cloud and Azure
-        with log_and_ignore(ValueError, log, "Listing all of %s", root):  # older s3fs takes a prefix or a depth
-            return list(filesystem.find(root, maxdepth=max_depth, prefix=name_start))
+        return list(filesystem.find(root, maxdepth=max_depth, prefix=name_start))
     return list(filesystem.find(root, maxdepth=max_depth))
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import inspect
 import logging
 import os
 import posixpath
@@ -114,7 +113,7 @@ class ObjectStorage(Storage):
     @cached_property
     def _small_file_options(self) -> dict[str, int]:
         """Options for `cat_file` that turn off parallel downloads, which cost s3fs an extra request for the size."""
-        if hasattr(self._fs, "call_s3") and "max_concurrency" in inspect.signature(self._fs._cat_file).parameters:
+        if hasattr(self._fs, "call_s3"):
             return {"max_concurrency": 1}
         return {}
 

@@ -7,7 +7,6 @@ download is preceded by a metadata request, which fails fast.
 from __future__ import annotations
 
 import errno
-import inspect
 import logging
 import os
 import sys
@@ -202,9 +201,7 @@ def download_hub_file(repository: str, filename: str, revision: str | None = Non
     from huggingface_hub import hf_hub_download
 
     log.debug("Requesting %s of %s at %s from the Hub", filename, repository, revision or "main")
-    download = partial(hf_hub_download, repository, filename, revision=revision)
-    if "tqdm_class" in inspect.signature(hf_hub_download).parameters:  # older versions lack it
-        download = partial(download, tqdm_class=_create_bar_class(filename))
+    download = partial(hf_hub_download, repository, filename, revision=revision, tqdm_class=_create_bar_class(filename))
     with _explaining_gate(repository), _locking_download(repository, filename):
         return Path(call_hub_with_retries(download, is_download=True))
 

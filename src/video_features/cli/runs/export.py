@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from ...outputs.export.segment_exports import Per
 
 
-class _FormatChoice(click.Choice):  # type: ignore[type-arg]  # generic only since click 8.2
+class _FormatChoice(click.Choice[str]):
     """Lists the formats only when they are needed, because finding plug-ins would slow down every command."""
 
     def __init__(self) -> None:

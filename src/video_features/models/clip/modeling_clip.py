@@ -6,7 +6,6 @@ https://arxiv.org/abs/2103.00020. The implementation is https://github.com/mlfou
 
 from __future__ import annotations
 
-import inspect
 import logging
 import math
 from collections import Counter
@@ -28,6 +27,7 @@ from open_clip.tokenizer import HFTokenizer
 from open_clip.utils import to_2tuple
 from torch import Tensor, nn
 
+from ..._utils.introspection import get_signature
 from ...errors import SettingsError, WeightsError, one_line_message
 from ...extraction.layers.token_pooling import get_first_tensor
 from ...extraction.predictions.heads import TwoPassClassifier, WithHead
@@ -149,8 +149,7 @@ def inspect_created_model(name: str, kwargs: Mapping[str, Any]) -> ClipInfo:
     with explain_rejected_kwargs(label, kwargs):
         if kwargs:
             clip = _create_on_meta_device(name, kwargs)
-        traits = getattr(clip, "traits", None)  # since open_clip 4
-        if not pretrained and getattr(traits, "requires_naflex_data", False):
+        if not pretrained and clip.traits.requires_naflex_data:
             raise SettingsError(f"{label} needs NaFlex preprocessing, which clip does not have", hints=[OWN_MODEL_HINT])
         embedding_size = kwargs.get("embed_dim", config["embed_dim"])
         return describe_clip(embedding_size, clip.visual.image_size, preprocessing, get_text_config(architecture))
@@ -159,7 +158,7 @@ def inspect_created_model(name: str, kwargs: Mapping[str, Any]) -> ClipInfo:
 def _create_model(name: str, kwargs: Mapping[str, Any], **options: Any) -> Any:
     """Create a model without loading weights. `kwargs` come from the user, and `options` from this module."""
     # Of the function's own parameters, only `force_…` describe the model. Unknown names go to the model's class.
-    reserved = [key for key in inspect.signature(open_clip.create_model).parameters if not key.startswith("force_")]
+    reserved = [key for key in get_signature(open_clip.create_model).parameters if not key.startswith("force_")]
     check_not_reserved(kwargs, [*reserved, "pretrained_hf", "jit"])
     architecture, tag = split_model_name(name)
     options |= _get_text_options(name, architecture)
@@ -402,18 +401,13 @@ def _read_weights(path: Path) -> StateDict:
 @contextmanager
 def _suppress_random_weights_warning() -> Iterator[None]:
     """Suppress open_clip's warning that a model is created without pretrained weights."""
-    handler = logging.NullHandler()  # without a handler, open_clip's first log call would configure the root logger
 
     def is_error(record: logging.LogRecord) -> bool:
         return record.levelno > logging.WARNING
 
-    loggers = logging.root, logging.getLogger("open_clip.factory")  # used by open_clip 3 and 4, respectively
-    logging.root.addHandler(handler)
-    for logger in loggers:
-        logger.addFilter(is_error)
+    logger = logging.getLogger("open_clip.factory")
+    logger.addFilter(is_error)
     try:
         yield
     finally:
-        for logger in loggers:
-            logger.removeFilter(is_error)
-        logging.root.removeHandler(handler)
+        logger.removeFilter(is_error)

@@ -80,7 +80,7 @@ def list_open_clip_models() -> list[str]:
     """Return OpenAI's names, and `architecture/tag` of all weights that open_clip lists."""
     import open_clip
 
-    # Since version 4, the list includes audio models.
+    # The list includes audio models.
     names = [
         f"{architecture}/{tag}"
         for architecture, tag in open_clip.list_pretrained()

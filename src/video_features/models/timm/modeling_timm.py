@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import copy
 import difflib
-import inspect
 import itertools
 import json
 import logging
@@ -24,6 +23,7 @@ from timm.layers import SelectAdaptivePool2d, to_2tuple
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
 
+from ..._utils.introspection import get_signature
 from ..._utils.logs import log_and_ignore
 from ...errors import WeightsError, one_line_message
 from ...extraction.predictions.heads import TwoPassClassifier, WithHead
@@ -47,8 +47,8 @@ log = logging.getLogger(__name__)
 MAX_CANDIDATES = 20
 # The arguments of timm's factories that load files, or choose where and in what form a model is built.
 RESERVED_KWARGS = {
-    *inspect.signature(timm.create_model).parameters,
-    *inspect.signature(timm.models.build_model_with_cfg).parameters,
+    *get_signature(timm.create_model).parameters,
+    *get_signature(timm.models.build_model_with_cfg).parameters,
     *("features_only", "pruned", "device", "dtype"),
 } - {"scriptable", "exportable", "no_jit"}
 CONVERSION_ERRORS = (RuntimeError, LookupError, ValueError, TypeError, AttributeError, AssertionError)
@@ -86,19 +86,19 @@ def _create_on_meta_device(name: str, kwargs: Kwargs) -> Any:
     try:
         with torch.device("meta"):
             return _create_model(name, kwargs).eval()
-    except RuntimeError:  # some models compute with tensors in their constructors, as did many in old versions of timm
+    except RuntimeError:  # some models compute with tensors in their constructors
         return _create_model(name, kwargs).eval()
 
 
 def check_kwargs_are_known(model: Any, name: str, kwargs: Kwargs) -> None:
-    """Raise TypeError for an argument that the model ignores, as Swin and others do in older versions of timm."""
+    """Raise TypeError for an argument that the model ignores, as Swin and others do before timm 1.1."""
     if not kwargs:
         return
     classes = {base for module in model.modules() for base in type(module).__mro__}
     functions = [timm.create_model, *(vars(cls)["__init__"] for cls in classes if "__init__" in vars(cls))]
     if timm.is_model(name):
         functions.append(timm.model_entrypoint(name))
-    declared = {key for function in functions for key in inspect.signature(function).parameters}
+    declared = {key for function in functions for key in get_signature(function).parameters}
     undeclared = [key for key in kwargs if key not in declared and not hasattr(getattr(model, "cfg", None), key)]
     if not undeclared:
         return
@@ -411,7 +411,7 @@ def read_timm_maps(
 ) -> list[FeatureMap]:
     """Return the feature map and the prefix tokens of each selected layer of a timm model."""
     options = {"indices": indices, "norm": norm, "stop_early": stop_early, "intermediates_only": True}
-    returns_prefix = "return_prefix_tokens" in inspect.signature(model.forward_intermediates).parameters
+    returns_prefix = "return_prefix_tokens" in get_signature(model.forward_intermediates).parameters
     if returns_prefix and getattr(model, "cls_token", None) is not None:
         return list(model.forward_intermediates(images, return_prefix_tokens=True, **options))
     return [(maps, None) for maps in model.forward_intermediates(images, **options)]
@@ -436,7 +436,7 @@ def remove_classifier(model: Any) -> Any:
         return model
     pooling = getattr(model, "global_pool", None)
     if isinstance(pooling, SelectAdaptivePool2d) and pooling.pool_type != "avg":
-        model.reset_classifier(0, pooling.pool_type)  # older versions of timm default to avg
+        model.reset_classifier(0, pooling.pool_type)  # before timm 1.1, the default is avg
     else:
         model.reset_classifier(0)
     return model

@@ -112,8 +112,6 @@ def _column_to_array(column: pa.ChunkedArray) -> npt.NDArray[Any]:
     if not len(column) and isinstance(column.type, pa.FixedShapeTensorType):  # pyarrow cannot convert it
         return np.empty((0, *column.type.shape), column.type.value_type.to_pandas_dtype())
     rows = column.combine_chunks()
-    if isinstance(rows, pa.ChunkedArray):  # extension types stay chunked before pyarrow 22
-        rows = rows.chunk(0)
     if isinstance(rows, pa.ExtensionArray):  # tensors, in Lance and in legacy Parquet shards
         return rows.to_numpy_ndarray()
     shape = [len(rows)]

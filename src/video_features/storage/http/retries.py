@@ -222,7 +222,7 @@ def with_pip_certificates[T](request: Callable[[], T]) -> T:
     try:
         return request()
     except Exception as error:
-        if not is_certificate_error(error) or not hasattr(huggingface_hub, "set_client_factory"):  # added in 1.0
+        if not is_certificate_error(error):
             raise
     old_client = huggingface_hub.get_session()
     huggingface_hub.set_client_factory(

@@ -40,14 +40,13 @@ def connect_to_cluster(ray: Any, address: str | None) -> bool:
     if ray.is_initialized():
         return False
     sigterm_handler = signal.getsignal(signal.SIGTERM)
-    auth_error = getattr(ray.exceptions, "AuthenticationError", ())  # added in Ray 2.52
     try:
-        if address is None and not _join_running_cluster(ray, auth_error):
+        if address is None and not _join_running_cluster(ray):
             address = "local"  # makes `ray.init` start a new cluster
         if address is not None:
             options = {"include_dashboard": False} if address == "local" else {}
             ray.init(address, **QUIET_INIT_OPTIONS, **options)
-    except auth_error as error:
+    except ray.exceptions.AuthenticationError as error:
         raise SettingsError(
             Message(
                 "{address}: the token in {} is missing, or does not match the Ray cluster",
@@ -69,11 +68,10 @@ def connect_to_cluster(ray: Any, address: str | None) -> bool:
             Message("{address}: no Ray cluster can be reached ({})", cause, address=address),
             hints=[
                 Hint(
-                    "start one with `ray start --head`, or use {address} to start one for this run only. If there is "
-                    "a cluster, its token and RAY_AUTH_MODE must be the same here",
+                    "start one with `ray start --head`, or use {address} for this run only",
                     address="local",
                 )
-            ],  # before 2.61, Ray reports a wrong token as an ordinary connection failure
+            ],
         ) from error
     finally:
         if threading.current_thread() is threading.main_thread():
@@ -82,12 +80,12 @@ def connect_to_cluster(ray: Any, address: str | None) -> bool:
     return True
 
 
-def _join_running_cluster(ray: Any, auth_error: Any) -> bool:
+def _join_running_cluster(ray: Any) -> bool:
     """Connect to a cluster that Ray discovers. Returns False if there is no cluster, or if it does not respond."""
     try:
         ray.init("auto", **QUIET_INIT_OPTIONS)
-    # Since Ray 2.61, this is a kind of ConnectionError. But it shows that a cluster exists, so do not start another.
-    except auth_error:
+    # This is a kind of ConnectionError. But it shows that a cluster exists, so do not start another.
+    except ray.exceptions.AuthenticationError:
         raise
     except ConnectionError as error:
         if error.__cause__ is not None:  # Ray found a cluster, but it does not respond
