@@ -1,7 +1,5 @@
 """Decoder threads follow a worker's share of the cores, and the results do not."""
 
-import os
-
 import numpy as np
 import pytest
 import torch
@@ -17,8 +15,7 @@ from video_features.runtimes.thread_pools import set_num_cores
 
 @pytest.fixture(autouse=True)
 def eight_cpus(monkeypatch):
-    """Allow 8 of 32 CPUs, and keep `set_num_cores` from affecting later tests."""
-    monkeypatch.setattr(os, "cpu_count", lambda: 32)
+    """Allow 8 CPUs, and keep `set_num_cores` from affecting later tests."""
     monkeypatch.setattr(video_track, "available_cpus", lambda: 8)
     monkeypatch.setattr(thread_pools, "_cores", thread_pools._cores)
     monkeypatch.setattr(torch, "set_num_threads", lambda number: None)
