@@ -41,6 +41,7 @@ from .frame_filters import (
     deinterlace,
 )
 from .gpu_frames import CUDA_FORMAT, frame_to_cpu, get_gpu_planes
+from .jpeg_frames import has_jpeg_planes, planes_through_jpeg, rgb_through_jpeg, view_plane
 from .narrow_band import ColorModel, FfmpegInput, get_ffmpeg_path
 from .render_plan import BT601, RenderPlan, RenderPlanner, get_cropped_size, plan_draft
 from .renderer import MIN_OPAQUE_ALPHA, Renderer
@@ -154,6 +155,7 @@ class FrameConverter:
         needs_cpu = plan.maps_tones or alpha is not None
         # Compositing looks at the whole alpha channel. `bit_depth` rescales a frame in place, and so only once.
         is_divisible = not self.may_composite(decoded) and self._options.bit_depth is None
+        is_divisible &= not self._options.through_jpeg  # JPEG's blocks lie on the whole frame's grid
         has_regions = is_divisible and (plan.maps_tones or _can_convert_in_parts(decoded, plan))
 
         def render_region(rows: slice, columns: slice) -> RGB:
@@ -207,6 +209,9 @@ class FrameConverter:
 
     def _render(self, decoded: VideoFrame, plan: RenderPlan, separate_alpha: VideoFrame | None) -> RGB:
         """Return a cropped frame as it is displayed: with size, bit depth, tone mapping, background and rotation."""
+        through_jpeg = self._options.through_jpeg
+        if through_jpeg and separate_alpha is None and has_jpeg_planes(decoded, plan):
+            return planes_through_jpeg(decoded, plan)
         self._prepare_16_bits(decoded, plan)
         if plan.maps_tones:
             rgb = self._renderer.render(self._to_hdr_rgb(decoded, plan), plan.tags)
@@ -215,7 +220,8 @@ class FrameConverter:
         alpha = self._read_alpha(decoded, plan, separate_alpha)
         if alpha is not None:
             rgb = self._renderer.composite(rgb, alpha)
-        return _make_contiguous(_orient(rgb, plan.orientation))
+        rgb = _make_contiguous(_orient(rgb, plan.orientation))
+        return rgb_through_jpeg(rgb) if through_jpeg else rgb
 
     def _read_alpha(
         self, decoded: VideoFrame, plan: RenderPlan, separate_alpha: VideoFrame | None
@@ -451,15 +457,10 @@ def get_yuv_planes(decoded: VideoFrame, plan: RenderPlan) -> YuvPlanes | None:
         return None
     planes: Any = get_gpu_planes(decoded)
     if planes is None:
-        planes = map(_view_plane, decoded.planes)
+        planes = map(view_plane, decoded.planes)
     y, u, v = planes
     is_full_range = decoded.format.name == "yuvj420p" or decoded.color_range == ColorRange.JPEG
     return YuvPlanes(y, u, v, YuvLayout(plan.matrix, is_full_range, *plan.orientation))
-
-
-def _view_plane(plane: Any) -> npt.NDArray[np.uint8]:
-    """Return a view (H, W) of an 8-bit plane in CPU memory, without the padding at the end of each line."""
-    return np.frombuffer(plane, np.uint8).reshape(plane.height, plane.line_size)[:, : plane.width]
 
 
 def frame_signature(decoded: VideoFrame) -> object:
