@@ -14,7 +14,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any
@@ -306,7 +306,7 @@ class OpenVinoRuntime:
         log.info("Converting %s to OpenVINO for inputs of %s (first run only)", name, size_text)
         if self._model is None:
             self._model = self._spec.build()
-        from .openvino_export import export_to_openvino, prevent_unrolled_sampling, verify_export
+        from .openvino_export import export_to_openvino, prevent_unrolled_sampling, run_in_pytorch, verify_export
         from .openvino_linear import rewrite_linear_layers
         from .openvino_winograd import rewrite_convolutions
 
@@ -320,7 +320,7 @@ class OpenVinoRuntime:
                 rewrite_linear_layers(model)
         release_free_memory()  # compiling is a first run's peak, and cannot reuse what other threads have freed
         compiled = self._compile(model, "fp32")  # the export is always verified in fp32
-        verify_export(model, compiled, leaves, pytorch_outputs)
+        verify_export(model, compiled, leaves, pytorch_outputs, partial(run_in_pytorch, self._model, method, batch))
         self._cache.save(shape, model)
         return compiled if self._precision == "fp32" else self._compile(model, self._precision)
 

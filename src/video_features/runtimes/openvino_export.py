@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache
 from typing import Any
@@ -36,10 +36,13 @@ TOLERANCES = (2e-4, 1e-6)
 LOOSE_TOLERANCES = (1e-2, 1e-3)
 # Operations that amplify rounding errors, as in optical flow models and VGGish. Such models get LOOSE_TOLERANCES.
 AMPLIFYING_OPERATIONS = ("GridSample", "Round")
+MIN_PLANE_VALUES = 16  # fewer equal values are no blank frame, but a size or a scale
 MASKED_LOGIT = -1e30  # a finite substitute for -inf in attention masks
 MAX_UNROLLED_BATCH = 64
 MIN_SLICED_VALUES = 100_000  # OpenVINO slices a smaller constant in milliseconds
 NOISY_LOGGERS = ("openvino", GuardOnDataDependentSymNode.__module__)  # their warnings do not help users
+
+PyTorchMethod = Callable[[Sequence[Array]], list[Array]]  # flat inputs → flat outputs
 
 
 class _ResizeAsMatmul(TorchFunctionMode):
@@ -102,6 +105,13 @@ class _FlatMethod(nn.Module):
             raise RuntimeError("its control flow depends on the input values") from None
         # Multiplying by 1 gives each output its own graph node. OpenVINO 2026.4 fails if two outputs share a node.
         return tuple(output * 1 for output in iter_leaves(outputs))
+
+
+def run_in_pytorch(model: nn.Module, method: str, batch: Any, leaves: Sequence[Array]) -> list[Array]:
+    """Return the flat outputs of `model.<method>` for other `leaves` in the structure of `batch`."""
+    with exclusive_forward(), limit_torch_threads(), torch.no_grad():
+        outputs = _FlatMethod(model, method, batch)(*(torch.from_numpy(leaf.copy()) for leaf in leaves))
+    return [output.numpy() for output in outputs]
 
 
 def export_to_openvino(
@@ -273,21 +283,71 @@ def _hide_shape(x: Any) -> Any:
     return opset.reshape(x, opset.add(zero, np.array(list(x.shape), np.int64)), special_zero=False)
 
 
-def verify_export(model: Any, compiled: Any, leaves: Sequence[Array], expected: Sequence[Array]) -> None:
-    """Raise RuntimeError if a converted model's outputs differ from PyTorch's `expected` outputs.
+def verify_export(
+    model: Any, compiled: Any, leaves: Sequence[Array], expected: Sequence[Array], run_pytorch: PyTorchMethod
+) -> None:
+    """Raise RuntimeError if a converted model's outputs differ from PyTorch's `expected` outputs for `leaves`.
 
-    `model` is the OpenVINO graph, `compiled` is its compiled form, and `leaves` are the input arrays.
+    `model` is the OpenVINO graph, and `compiled` is its compiled form. `compiled` must use fp32, because the rounding
+    errors of bf16 would hide conversion errors.
 
-    `compiled` must use fp32, because the rounding errors of bf16 would hide conversion errors.
+    Two kinds of input are replaced for the comparison. A blank frame or silence hides most conversion errors, and a
+    normalization amplifies its rounding errors. The optical flow between unrelated frames, as at a fade or a cut, is
+    arbitrary, and rounding alone changes it by pixels.
     """
-    outputs = compiled.create_infer_request().infer(list(leaves)).to_tuple()
     amplifies_errors = any(node.get_type_name() in AMPLIFYING_OPERATIONS for node in model.get_ops())
-    relative, absolute = LOOSE_TOLERANCES if amplifies_errors else TOLERANCES
-    for reference, output in zip(expected, outputs, strict=True):
-        if np.isfinite(reference).all() and not np.isfinite(output).all():
-            raise RuntimeError("its results contain NaN or infinity, unlike PyTorch's")
+    tolerances = LOOSE_TOLERANCES if amplifies_errors else TOLERANCES
+    mismatch = _find_mismatch(compiled, leaves, expected, tolerances)
+    filled = [_fill_blank_planes(leaf) for leaf in leaves]
+    if any(new is not old for new, old in zip(filled, leaves, strict=True)):
+        mismatch = _find_mismatch(compiled, filled, run_pytorch(filled), tolerances)
+    if mismatch and amplifies_errors:
+        textured = [_add_shared_texture(leaf) for leaf in filled]
+        textured_outputs = run_pytorch(textured)
+        if all(np.isfinite(output).all() for output in textured_outputs):
+            mismatch = _find_mismatch(compiled, textured, textured_outputs, tolerances)
+    if mismatch:
+        raise RuntimeError(mismatch)
+
+
+def _find_mismatch(
+    compiled: Any, leaves: Sequence[Array], expected: Sequence[Array], tolerances: tuple[float, float]
+) -> str | None:
+    """Describe a difference above the tolerances. Raises RuntimeError for NaN, which rounding does not explain."""
+    outputs = compiled.create_infer_request().infer(list(leaves)).to_tuple()
+    pairs = list(zip(expected, outputs, strict=True))
+    if any(np.isfinite(reference).all() and not np.isfinite(output).all() for reference, output in pairs):
+        raise RuntimeError("its results contain NaN or infinity, unlike PyTorch's")
+    relative, absolute = tolerances
+    for reference, output in pairs:
         difference = float(np.abs(reference.astype(np.float64) - output).max(initial=0))
         largest = float(np.abs(reference).max(initial=0))
         log.debug("The converted model differs from PyTorch by %.3g of %.3g", difference, largest)
         if difference > relative * largest + absolute:  # False where PyTorch gives NaN
-            raise RuntimeError(f"its results differ from PyTorch's by {difference:.3g} of {largest:.3g}")
+            return f"its results differ from PyTorch's by {difference:.3g} of {largest:.3g}"
+    return None
+
+
+def _fill_blank_planes(leaf: Array) -> Array:
+    """Return an input with noise in each constant image plane or waveform, or the input itself if it has none."""
+    axes = (-2, -1) if leaf.ndim > 2 else (-1,)
+    if not _holds_signal(leaf) or math.prod(leaf.shape[axes[0] :]) < MIN_PLANE_VALUES:
+        return leaf
+    is_blank = leaf.min(axes, keepdims=True) == leaf.max(axes, keepdims=True)
+    if not is_blank.any():
+        return leaf
+    noise = np.random.default_rng(0).random(leaf.shape, np.float32)
+    return np.where(is_blank, 255 * noise if leaf.dtype == np.uint8 else leaf + noise, leaf).astype(leaf.dtype)
+
+
+def _add_shared_texture(leaf: Array) -> Array:
+    """Add the same noise to all frames or feature maps of one shape, which gives a flow model something to match."""
+    if not _holds_signal(leaf):
+        return leaf
+    textured = leaf + leaf.std() * np.random.default_rng(0).standard_normal(leaf.shape[-3:])
+    return np.asarray(textured.clip(0, 255) if leaf.dtype == np.uint8 else textured, leaf.dtype)
+
+
+def _holds_signal(leaf: Array) -> bool:
+    """Return whether an input may be pixels, audio samples or features, and not token IDs or a mask."""
+    return leaf.dtype == np.uint8 or np.issubdtype(leaf.dtype, np.floating)
