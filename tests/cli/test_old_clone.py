@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import logging
 import subprocess
 from fractions import Fraction
@@ -201,6 +202,20 @@ def test_checkpoint_needs_the_published_hash(file, monkeypatch, caplog):
     with pytest.raises(WeightsError, match="download"):
         resolve.resolve_weights(weights, model="m")
     assert_warnings(get_warnings(caplog), "not the published checkpoint")
+
+
+def test_weights_list_and_verify_see_the_clones_file(monkeypatch):
+    git_blob = hashlib.sha1(b"blob 9\0published").hexdigest()
+    monkeypatch.setitem(resolve.RAFT_ORIGINALS, "raft_large_C_T_SKHT_V1-0b8c9e55.pth", ("raft-sintel.pth", git_blob))
+    make_clone("raft")
+    path = Path("models/raft/checkpoints/raft-sintel.pth")
+    write_file(path, "published")
+    assert check_line("weights list raft --model sintel").splitlines()[1].split()[1] == "yes"
+    assert path.samefile(json.loads(check_line("weights list raft --model sintel --json"))[0]["path"])
+    assert "as published" in check_line("weights verify raft")
+    write_file(path, "fine-tuned")  # a run would not load it either
+    assert check_line("weights list raft --model sintel").splitlines()[1].split()[1] == "no"
+    assert "no weights" in check_line("weights verify raft", 1)
 
 
 def test_long_step_of_a_clone_becomes_the_references_step():

@@ -222,12 +222,12 @@ def list_sources(weights: Weights) -> list[Weights]:
 
 def choose_cached_source(weights: Weights, *, uses_clone: bool = True, setting: str | None = None) -> Weights:
     """Return the first source that is on this machine, or else `weights`. The keywords are `resolve_weights`'s."""
-    fallback = _find_in_clone(weights, setting) if uses_clone else None
+    fallback = find_in_clone(weights, setting) if uses_clone else None
     cached = (source for source in list_sources(weights) if find_local_weights(source) is not None)
     return next(cached, fallback or weights)
 
 
-def _find_in_clone(weights: Weights, setting: str | None) -> Weights | None:
+def find_in_clone(weights: Weights, setting: str | None = None) -> Weights | None:
     """If the working directory is a clone of v-iashin/video_features, return its verified copy of a checkpoint."""
     if weights.path is not None or not (weights.sha256 or weights.git_blob):
         return None

@@ -27,6 +27,7 @@ from ...weights.copies import is_copy_source
 from ...weights.resolve import (
     fetch_command,
     fetch_weights,
+    find_in_clone,
     find_local_weights,
     is_digest_published,
     list_sources,
@@ -121,7 +122,7 @@ def weights_verify(feature: FeatureRef | None, model_name: str | None) -> None:
     verified_paths: set[Path] = set()
     is_damaged = False
     for feature_name, model, spec in _iter_published_weights(feature, model_name):
-        for source in list_sources(spec):
+        for source in filter(None, [*list_sources(spec), find_in_clone(spec)]):
             path = find_local_weights(source)
             if path is None or path in verified_paths:
                 continue
@@ -158,7 +159,7 @@ def _explain_no_local_weights(feature: FeatureRef | None, model_name: str | None
 
 
 def _as_json(feature: str, model: str, spec: Weights) -> dict[str, Any]:
-    path = find_local_weights(spec)
+    path = _find_local_file(spec)
     details = {
         **asdict(spec, dict_factory=_with_json_keys),
         "path": str(path) if path else None,
@@ -176,7 +177,7 @@ def _with_json_keys(fields: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _table_row(model: str, spec: Weights) -> list[str]:
-    path = find_local_weights(spec)
+    path = _find_local_file(spec)
     size = _size_bytes(spec, path)
     megabytes = ""
     if size is not None:
@@ -186,6 +187,11 @@ def _table_row(model: str, spec: Weights) -> list[str]:
     if spec.is_gated:
         license_text += " (gated)"
     return [model, "yes" if path else "no", megabytes, license_text, _short_source(spec)]
+
+
+def _find_local_file(spec: Weights) -> Path | None:
+    """Return the cached file or else, as a run does, the file in a clone of v-iashin/video_features."""
+    return find_local_weights(spec) or find_local_weights(find_in_clone(spec) or spec)
 
 
 def _size_bytes(spec: Weights, path: Path | None) -> int | None:
