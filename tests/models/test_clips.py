@@ -169,6 +169,19 @@ def test_i3d_resizes_with_pil_and_rounds_crop_offset_down() -> None:
     assert np.abs(actual - expected).max() < 1e-6
 
 
+@pytest.mark.sample(quick=1)
+@pytest.mark.parametrize(("crop_size", "side"), [(241, 8), (240, 7), (273, 9)])
+def test_s3d_averages_its_whole_feature_map(crop_size: int, side: int, synthetic_checkpoint: CheckpointFactory) -> None:
+    """As kylemin/S3D's model.py does. Overlapping windows of 7 × 7 would count the center more often."""
+    model: Any = s3d.S3D(s3d.S3D.Settings(crop_size=crop_size)).build_model(synthetic_checkpoint("s3d", "s3d")).eval()
+    with torch.no_grad():
+        shape = model.trunk.features.to("meta")(torch.empty(1, 3, 16, crop_size, crop_size, device="meta")).shape
+    assert shape == (1, 1024, 2, side, side)
+    model.trunk.features = torch.nn.Identity()
+    last_map = torch.rand(shape)
+    torch.testing.assert_close(model(last_map)[0], last_map.mean(dim=(2, 3, 4)))
+
+
 def test_s3d_keys_map_to_torchvision_keys_in_order() -> None:
     published = synthetic_weights.state_dict("s3d", "s3d")
     theirs = torchvision_s3d().state_dict()

@@ -13,8 +13,9 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, cast
 
 from ..errors import SettingsError
 from ..extraction import ImageTransform, ModelCard, Paper, Training
@@ -44,7 +45,7 @@ PAPER = Paper(
 # The smallest clip length and crop size (in pixels) for which the last feature map is as large as the final pooling
 # window of 2 time steps and 7 × 7 positions.
 MIN_FRAMES, MIN_CROP = 13, 209
-SHORTER_SIDE = 256  # as in training
+SHORTER_SIDE, CROP = 256, 224  # as in training
 # torchvision's layer numbers within a block → the published names. A separable convolution is a spatial convolution
 # (s) followed by a temporal one (t).
 LAYERS = {"0": "conv", "1": "bn", "0.0": "conv_s", "0.1": "bn_s", "1.0": "conv_t", "1.1": "bn_t"}
@@ -89,7 +90,7 @@ TRAINED_TRANSFORM = TrainedTransform(
 
 class S3D(ClipModel):
     name = "s3d"
-    model_facts = ModelFacts(shares_gpu=True, is_cpu_tuned=True, convolves_in_tf32=True)
+    model_facts = ModelFacts(shares_gpu=True, is_cpu_tuned=True, convolves_in_tf32=True, fp16_models=("s3d",))
     structure = ModelStructure(published_name=to_kylemin_module)
     dimension = 1024
     # The reference's transform. The defaults of `mean` and `std` change its range.
@@ -157,7 +158,22 @@ class S3D(ClipModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from ._torchvision.modeling_torchvision import load
 
-        return load("s3d", checkpoint, published_name=to_kylemin_name)
+        build = partial(_build_s3d, get_last_map_side(self.settings.crop_size or CROP))
+        return load(build, checkpoint, published_name=to_kylemin_name)
+
+
+def get_last_map_side(crop_size: int) -> int:
+    """Return the last feature map's height and width. Four layers halve them and round up, and the last rounds down."""
+    return math.ceil(crop_size / 16) // 2
+
+
+def _build_s3d(last_map_side: int) -> nn.Module:
+    """Build the model so that it averages its whole last feature map. torchvision's slides a window of 7 × 7."""
+    from torchvision.models.video import s3d
+
+    model: Any = s3d()
+    model.avgpool.kernel_size = (2, last_map_side, last_map_side)
+    return cast("nn.Module", model)
 
 
 def to_kylemin_name(name: str) -> str:
