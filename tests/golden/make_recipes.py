@@ -208,40 +208,37 @@ def i3d_of_thumos(code: Path, found: dict[str, Any]) -> None:
         return np.load(folder.parent / f"{folder.name}-{mode}.npz")["feature"][0]
 
     for name, path in cases("thumos14-i3d", code):
-        write_pictures(path, code / name / "v_", "img_%05d.png")
-        for picture in (code / name / "v_").iterdir():
-            PIL.Image.open(picture).resize((340, 256), PIL.Image.Resampling.BILINEAR).save(picture)
+        write_frames(decoded(path), code / name / "v_")
         found[f"thumos14-i3d/{name}/rgb"] = rows("rgb", code / name / "v_")
     for name, path in cases("thumos14-i3d-flow", code):
-        frames = decoded(path)
-        for output, is_jpeg in (("flow", False), ("flow_jpeg", True)):
-            write_flow(frames, code / output / "v_", is_jpeg=is_jpeg)
-            found[f"thumos14-i3d/{name}/{output}"] = rows("flow", code / output / "v_")
+        write_flow(decoded(path), code / f"{name}_flow" / "v_")
+        found[f"thumos14-i3d/{name}/flow"] = rows("flow", code / f"{name}_flow" / "v_")
 
 
-def write_flow(frames: npt.NDArray[np.uint8], folder: Path, *, is_jpeg: bool) -> None:
+def write_frames(frames: npt.NDArray[np.uint8], folder: Path) -> None:
+    """Write the frames as dense_flow's `extract_gpu -w 340 -h 256` does."""
+    import cv2
+
+    folder.mkdir(parents=True)
+    for index, frame in enumerate(frames):
+        cv2.imwrite(str(folder / f"img_{index:05d}.jpg"), cv2.resize(frame[..., ::-1].copy(), (340, 256)))
+
+
+def write_flow(frames: npt.NDArray[np.uint8], folder: Path) -> None:
     """Write pictures of flow as dense_flow's `extract_gpu -b 20 -t 1 -w 340 -h 256` does, but on the CPU.
 
     OpenCV's algorithm for GPUs has no median filter.
-
-    is_jpeg: write JPEG files, as it does. Otherwise nothing is lost, and PIL resizes the frames, as it does ours.
     """
     import cv2
 
-    def squashed(frame: npt.NDArray[np.uint8]) -> Any:
-        if is_jpeg:
-            return cv2.resize(frame, (340, 256))
-        return np.asarray(PIL.Image.fromarray(frame).resize((340, 256), PIL.Image.Resampling.BILINEAR))
-
     folder.mkdir(parents=True)
-    grey = [cv2.cvtColor(squashed(frame)[..., ::-1].copy(), cv2.COLOR_BGR2GRAY) for frame in frames]
+    grey = [cv2.cvtColor(cv2.resize(frame, (340, 256))[..., ::-1].copy(), cv2.COLOR_BGR2GRAY) for frame in frames]
     algorithm = cv2.optflow.DualTVL1OpticalFlow.create(medianFiltering=1)
     for index, (frame, following) in enumerate(itertools.pairwise(grey), start=1):
         flow = algorithm.calc(frame, following, None).astype(np.float64)
         levels = np.rint(255 * (np.clip(flow, -20, 20) + 20) / 40).astype(np.uint8)
         for axis, picture in zip("xy", cv2.split(levels), strict=True):
-            encoded = cv2.imencode(".jpg" if is_jpeg else ".png", picture)[1]
-            (folder / f"flow_{axis}_{index:05d}.jpg").write_bytes(encoded.tobytes())
+            cv2.imwrite(str(folder / f"flow_{axis}_{index:05d}.jpg"), picture)
 
 
 def renamed(name: str) -> str:

@@ -36,7 +36,9 @@ def to_flow(levels: npt.NDArray[np.uint8]) -> npt.NDArray[np.float32]:
 
 
 def main() -> None:
-    preprocess = tvl1_stream.build_frame_pair_stream(FRAME_SIZE).preprocess
+    preprocess = tvl1_stream.GrayTransform(
+        resize=FRAME_SIZE, interpolation="linear", backend="opencv", keeps_levels=True
+    )
     with open_source(packaged_video("carphone_pristine")) as source:
         frames = [preprocess(frame.rgb) for frame in itertools.islice(iter_frames(source), PAIRS + 1)]
     pairs = [np.stack(pair) for pair in itertools.pairwise(frames)]

@@ -19,7 +19,7 @@ from video_features import extract, iter_features, load, load_features, open_ind
 from video_features.cli.main import cli
 from video_features.models import registry
 from video_features.models.hf_image import HfImage
-from video_features.models.loading import add_segmenting_features
+from video_features.models.loading import add_segmenting_features, build_extractor
 from video_features.outputs.comparison.comparer import find_conflicts
 from video_features.outputs.comparison.policies import ADD_TO_FOLDER
 from video_features.outputs.provenance import Provenance
@@ -163,6 +163,24 @@ def test_other_weights_and_users_models_get_no_fp16(gpu, expected, measured_vit,
     use_gpu(gpu)
     assert find_format(measured_vit, weights=f"{measured_vit}/model.safetensors") == expected
     assert find_format(torch.nn.AdaptiveAvgPool2d(1)) == "fp32"
+
+
+@pytest.mark.parametrize(
+    ("feature", "settings", "expected"),
+    [
+        ("s3d", {}, "fp16"),
+        ("s3d", {"weights": "own.pt"}, "tf32"),
+        ("i3d", {"streams": "rgb"}, "fp16"),
+        ("i3d", {"streams": "rgb", "weights": "own.pt"}, "tf32"),
+        ("i3d", {"streams": "flow"}, "tf32"),
+        ("i3d", {"streams": "flow", "flow_type": "pwc"}, "tf32"),
+        ("i3d", {}, "tf32"),
+    ],
+)
+def test_fp16_is_for_s3d_and_i3d_without_flow(feature, settings, expected, use_gpu):
+    use_gpu(A100)
+    placement = build_extractor(feature, {"fast": True, **settings}).placement(GPU)
+    assert ("tf32" if placement.tf32 else placement.precision) == expected
 
 
 def test_tf32_is_recorded_and_resumes_like_any_choice_of_fast(vit, videos, tmp_path, use_gpu):

@@ -21,6 +21,7 @@ from golden import make_reference_recipes, make_tvl1_flow
 from golden.make_recipes import CASES, EVERY, Thumbnails, eight_seconds, small_clip
 from support.models import synthetic_weights
 from support.models.published_forms import CheckpointFactory
+from support.platforms import IS_X86
 from video_features import Video, extract, load
 from video_features.cli.demo import packaged_video
 from video_features.extraction import WithHead
@@ -119,6 +120,7 @@ def errors(found: npt.NDArray[Any], recorded: str, count: int | None = None) -> 
 def test_thumos14_i3d(
     run_recipe: Callable[..., Path], i3d_weights: dict[str, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    pytest.importorskip("cv2")
     compute_only("rgb", monkeypatch)
     name = "bikes"
     folder = run_recipe("thumos14-i3d", name, CASES["thumos14-i3d"][name], flow_type="pwc", weights=i3d_weights)
@@ -132,13 +134,12 @@ def test_thumos14_i3d(
 def test_thumos14_i3d_flow(
     run_recipe: Callable[..., Path], i3d_weights: dict[str, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With the levels of RAFT's flow, the first error would be 6e-3."""
+    """Without JPEG, the error would be 2e-3."""
     name = "carphone_pristine"
     compute_only("flow", monkeypatch)
     path = run_recipe("thumos14-i3d", name, CASES["thumos14-i3d-flow"][name], weights=i3d_weights) / f"{name}.npy"
     flow = np.load(path)[:, 1024:]
     assert errors(flow, f"thumos14-i3d/{name}/flow").max() < 1e-4
-    assert errors(flow, f"thumos14-i3d/{name}/flow_jpeg").max() < 3e-3
 
 
 def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
@@ -222,7 +223,7 @@ def test_mmaudio(run_recipe: Callable[..., Path], tmp_path: Path, monkeypatch: p
     for key, found in arrays.items():
         expected = GOLDEN[f"mmaudio/{name}/{key}"][0]
         own, other = (np.abs(found - embeddings).max(axis=1) for embeddings in (expected, np.roll(expected, 1, axis=0)))
-        assert found.dtype == np.float32 and own.max() < 5e-3 * np.abs(expected).max()
+        assert found.dtype == np.float32 and own.max() < 1e-4 * np.abs(expected).max()
         assert (own < other).all()
 
 
@@ -238,7 +239,7 @@ def test_activitynet_bmt(
     # BMT's datasets/load_features.py, and the folders that its main.py names
     embeddings = np.load(folder / "i3d_25fps_stack64step64_2stream_npy" / f"{name}_{key}.npy")
     assert embeddings.dtype == np.float32
-    assert errors(embeddings, f"activitynet-bmt/{name}/{key}").max() < 1e-2  # the published code wrote JPEG files
+    assert errors(embeddings, f"activitynet-bmt/{name}/{key}").max() < (1e-4 if IS_X86 else 1e-2)
 
 
 def test_activitynet_bmt_audio(run_recipe: Callable[..., Path], vggish_weights: Path) -> None:

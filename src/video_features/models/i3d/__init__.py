@@ -17,8 +17,8 @@ With `logits`, the output is the 400 logits instead. FVD uses the logits of the 
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Sequence
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
@@ -45,7 +45,7 @@ from ...weights.selection import LoadOptions
 from .. import pwc, raft
 from .._kinetics import get_kinetics_400_labels
 from ..base import ClipModel
-from . import tvl1, tvl1_stream
+from . import dense_flow, tvl1, tvl1_stream
 
 if TYPE_CHECKING:
     from torch import nn
@@ -110,6 +110,8 @@ MIN_CROP = 194  # the last feature map then has the 7 × 7 positions of that win
 # uint8 (H, W, 3) → float32 (3, 224, 224) in [-1, 1]
 preprocess_rgb = ImageTransform(resize=(256,), crop=CROP_SIZE, rounds_centre_down=True, mean=(0.5,), std=(0.5,))
 MAX_FLOW_PIXELS = 20  # the flow is clipped to ±20
+LEVELS_PER_PIXEL = 255 / (2 * MAX_FLOW_PIXELS)
+DENSE_FLOW_ZERO = 127.5  # the level of no motion
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -149,12 +151,13 @@ class I3DSettings(TrainedRateSettings):
         metavar="NUMBER",
         bounds=Bounds(0, 1, "variances are about 1"),
     )
-    preprocessing: Literal["pil", "ffmpeg", "torch"] = setting(
+    preprocessing: Literal["pil", "ffmpeg", "dense_flow", "torch"] = setting(
         "pil",
         Message(
-            "How frames are resized. pil: with Pillow, as in v-iashin/video_features. ffmpeg: with FFmpeg, as for the "
-            "ActivityNet Captions features of the BMT paper. torch: bilinear without antialiasing, as for FVD; "
-            "requires {streams}.",
+            "How frames are prepared. pil: resized with Pillow, as in v-iashin/video_features. ffmpeg: resized and "
+            "compressed as JPEG with FFmpeg, as for BMT's features. dense_flow: like pil, but the rgb stream's frames "
+            "and TV-L1's flow are compressed as JPEG, as for THUMOS-14's features. torch: resized without "
+            "antialiasing, as for FVD; requires {streams}.",
             streams="rgb",
         ),
     )
@@ -208,7 +211,7 @@ class I3DSettings(TrainedRateSettings):
 
 class I3D(ClipModel):
     name = "i3d"
-    model_facts = ModelFacts(is_cpu_tuned=True, convolves_in_tf32=True, fp16_models=("i3d_tfhub",))
+    model_facts = ModelFacts(is_cpu_tuned=True, convolves_in_tf32=True, fp16_models=("i3d_rgb", "i3d_tfhub"))
     structure = ModelStructure(published_name=str.capitalize)  # Mixed_4f
     card = CARD
     weights: ClassVar = {**REFERENCE, "raft": raft.Raft.weights["sintel"], "pwc": pwc.WEIGHTS, "i3d_tfhub": TFHUB}
@@ -225,6 +228,8 @@ class I3D(ClipModel):
         self.transform = preprocess_rgb
         if settings.preprocessing == "torch":
             self.transform = replace(preprocess_rgb, interpolation=BILINEAR_WITHOUT_ANTIALIASING)
+        elif settings.preprocessing == "dense_flow":
+            self.transform = dense_flow.JpegTransform(**asdict(preprocess_rgb))
 
     @classmethod
     def get_model_facts(cls, settings: I3DSettings) -> ModelFacts:
@@ -282,7 +287,9 @@ class I3D(ClipModel):
         )
 
     def _build_flow_stream(self, clips: Stream) -> Stream:
-        preprocess = preprocess_pair if self.settings.flow_type == "tvl1" else preprocess_flow
+        preprocess: Callable[..., Any] = preprocess_flow
+        if self.settings.flow_type == "tvl1":
+            preprocess = partial(preprocess_pair, as_jpeg=self.settings.preprocessing == "dense_flow")
         return replace(
             clips,
             key="flow",
@@ -355,11 +362,17 @@ def get_rgb_window(settings: I3DSettings) -> Window:
     return Window(settings.stack_size + 1, settings.step_size, settings.tail, spare)
 
 
-def preprocess_pair(pair: npt.NDArray[Any], crops: int = 1, size: Sequence[int] = CROP_SIZE) -> npt.NDArray[np.float32]:
+def preprocess_pair(
+    pair: npt.NDArray[Any], crops: int = 1, size: Sequence[int] = CROP_SIZE, *, as_jpeg: bool = False
+) -> npt.NDArray[np.float32]:
     """Compute TV-L1 flow between two grayscale frames (2, H, W) in [0, 255], and preprocess it like dense_flow."""
     with single_threaded_opencv():
         flow = tvl1.flow_of(pair)
-    return preprocess_flow(flow, crops, zero=127.5, size=size)
+    if as_jpeg:  # one gray image for each direction
+        levels = np.rint(DENSE_FLOW_ZERO + LEVELS_PER_PIXEL * flow).clip(0, 255).astype(np.uint8)
+        stored = np.stack([dense_flow.through_jpeg(image) for image in levels], dtype=np.float32)
+        flow = (stored - DENSE_FLOW_ZERO) / LEVELS_PER_PIXEL
+    return preprocess_flow(flow, crops, zero=DENSE_FLOW_ZERO, size=size)
 
 
 def preprocess_flow(flow: Any, crops: int = 1, zero: float = 128, size: Sequence[int] = CROP_SIZE) -> Any:
@@ -371,5 +384,5 @@ def preprocess_flow(flow: Any, crops: int = 1, zero: float = 128, size: Sequence
     clipped = take_crops(flow, (height, width), crops, preprocess_rgb.centre).clip(-MAX_FLOW_PIXELS, MAX_FLOW_PIXELS)
     if crops % 2 == 0:  # the second half of the crops are mirrored
         clipped[crops // 2 :, 0] *= -1  # a horizontal flip reverses horizontal motion
-    levels = (zero + 255 / (2 * MAX_FLOW_PIXELS) * clipped).round()  # `zero` is the level of no motion
+    levels = (zero + LEVELS_PER_PIXEL * clipped).round()  # `zero` is the level of no motion
     return normalize_pixels(levels, preprocess_rgb.mean, preprocess_rgb.std)

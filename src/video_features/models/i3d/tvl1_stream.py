@@ -33,29 +33,34 @@ PAPER = Paper(
 )
 
 
+class GrayTransform(ImageTransform):
+    """Converts the resized frame to grayscale, (h, w)."""
+
+    def __call__(self, rgb: RGB) -> npt.NDArray[np.uint8]:
+        import cv2
+
+        resized = super().__call__(rgb).transpose(1, 2, 0)
+        with single_threaded_opencv():
+            return np.asarray(cv2.cvtColor(resized, cv2.COLOR_RGB2GRAY))
+
+
 def build_frame_pair_stream(resize: tuple[int, ...]) -> Stream:
     """Build a stream of pairs of consecutive grayscale frames, (2, H, W), resized as by `ImageTransform`.
 
     The flow is computed later, in the preprocessing of I3D's flow stream, because preprocessing runs on all cores.
     """
     try:
-        import cv2
         from cv2 import optflow  # noqa: F401  # missing from the plain opencv-python package
     except ImportError:
         raise SettingsError(missing_extra_message(Setting("flow_type", "tvl1"), "tvl1")) from None
-    transform = ImageTransform(resize=resize, keeps_levels=True)
-
-    @single_threaded_opencv()
-    def preprocess(rgb: RGB) -> npt.NDArray[np.uint8]:
-        return np.asarray(cv2.cvtColor(transform(rgb).transpose(1, 2, 0), cv2.COLOR_RGB2GRAY))  # (h, w)
-
+    transform = GrayTransform(resize=resize, keeps_levels=True)
     return Stream(
         key="tvl1",
         model="tvl1",
         weights=Weights(path=Path(tvl1.__file__), license="apache-2.0", paper=PAPER.url),
         build_model=_build_identity,
         embedding_shape=lambda height, width: (2, *transform.size(height, width)),
-        preprocess=preprocess,
+        preprocess=transform,
         window=FRAME_PAIRS,
         collate=np.stack,
     )

@@ -4,6 +4,7 @@ i3d:
   stack_size: 21
   every: 1f
   anchor: center
+  interpolation: opencv-linear
   checkpoint: deepmind
   epsilon: 0.001
   flow_type: tvl1
@@ -18,8 +19,8 @@ source: >-
   https://github.com/ahsaniqbal/Kinetics-FeatureExtractor/blob/5de85521761d8e29fc5d2fd9251064ea6d19c3c6/extractor_lazy.py,
   which https://github.com/yabufarha/ms-tcn/issues/16 names
 compared: >-
-  Against the code that loads the features: MS-TCN's BatchGenerator reads the files. The windows follow the extraction
-  code, which needs a GPU build of OpenCV 2.4 and was not run.
+  Only against the code that loads the features: MS-TCN's BatchGenerator reads the files. The windows and the resize
+  filter follow the extraction code, which needs a GPU build of OpenCV 2.4 and was not run.
 differs: >-
-  The published code resizes frames without antialiasing. It computes TV-L1 on a GPU at the video's own size, and does
-  not quantize it; we compute it after resizing, so motion has another scale unless the shorter side is 256 pixels.
+  The published code computes TV-L1 on a GPU at the video's own size, and does not quantize it; we compute it after
+  resizing, so motion has another scale unless the shorter side is 256 pixels.

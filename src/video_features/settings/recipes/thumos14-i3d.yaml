@@ -4,6 +4,8 @@ i3d:
   stack_size: 16
   step_size: 4
   resize: 340x256
+  interpolation: opencv-linear
+  preprocessing: dense_flow
   epsilon: 0.001
   flow_type: tvl1
   frame_step: null  # every frame
@@ -18,9 +20,8 @@ source: >-
   https://github.com/Finspire13/pytorch-i3d-feature-extraction/blob/d7f54526eba56def9cb8ad254908fb61ad62b68e/extract_features.py,
   which https://github.com/happyharrycn/actionformer_release/issues/5 names
 compared: >-
-  Against the published code, not the released features. With synthetic weights, the RGB features of two videos and the
-  flow features of two match to 1e-4. With flow stored as JPEG, as dense_flow writes it, the difference is 2e-3, and
-  8e-3 for a video larger than 340 × 256 pixels, which is resized there without antialiasing.
+  Against the published code, not the released features, on JPEG files that OpenCV wrote as dense_flow does. With
+  synthetic weights, the RGB features of one video and the flow features of another match to 1e-4.
 differs: >-
   The published code reads RGB and flow images of undocumented origin. Their names and size match
   https://github.com/yjxiong/dense_flow, which we follow. It computes TV-L1 on a GPU and we on the CPU, with small

@@ -5,6 +5,7 @@ clip:
   every: 16f
   frame_step: 16
   resize: 340x256
+  interpolation: torch-bilinear  # OpenCV's default, up to rounding
   crops: 10
   as_stored: true
   colours: bt601
@@ -20,5 +21,5 @@ compared: >-
   not public.
 differs: >-
   It is unknown which of the 16 frames of a step were used. We take the first; --frame-step 1 averages all of them.
-  Frames after the last full step are dropped, as in the script that writes the labels. We resize with CLIP's bicubic
-  filter, and the authors' example with OpenCV's bilinear one.
+  Frames after the last full step are dropped, as in the script that writes the labels. The resize filter is that of the
+  authors' example.
