@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Any
 
 from ...extraction import ExtractorCore
+from ...extraction.layers.selection import OutputSelection
 from ...outputs.legacy_revisions import (
     PADDED_TENCROP,
     has_legacy_i3d_padding,
@@ -73,6 +75,35 @@ def has_pytorch_i3d_checkpoint(probe: VideoProbe, features: Features) -> bool:
 
     settings: Any = probe.extractor.settings
     return bool(list_pytorch_i3d_streams(settings, probe.extractor.streams))
+
+
+def reads_through_jpeg(extractor: ExtractorCore) -> bool:
+    return extractor.facts.through_jpeg
+
+
+def was_decoded(metadata: Mapping[str, Any]) -> bool:
+    """Whether FFmpeg decoded an output's frames. Arrays and folders of images have no stream."""
+    return "stream" in metadata.get("source", {})
+
+
+def had_overlapping_windows(extractor: ExtractorCore) -> bool:
+    """Whether S3D's last feature map is larger than the pooling window of older releases."""
+    crop_size = extractor.settings.shared.crop_size
+    if extractor.feature != "s3d" or crop_size is None:
+        return False
+    from ...models.s3d import CROP, get_last_map_side  # other runs need not load this family
+
+    return get_last_map_side(crop_size) > get_last_map_side(CROP)
+
+
+def saved_overlapping_windows(extractor: ExtractorCore) -> bool:
+    """Whether the saved features come from after that pooling, unlike those of `layers` or of another `pool`."""
+    if not had_overlapping_windows(extractor):
+        return False
+    selection = OutputSelection.from_settings(extractor.settings)
+    if selection.modules:
+        return not all(name.startswith(("features", "base")) for name in selection.modules)
+    return not selection.has_layers and selection.pool in (None, "embedding")
 
 
 def had_unaligned_warp(extractor: ExtractorCore) -> bool:
