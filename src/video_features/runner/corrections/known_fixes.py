@@ -31,6 +31,7 @@ from .family_defects import (
     had_other_clip_length,
     had_other_rotary_grid,
     had_other_task,
+    had_overlapping_windows,
     had_reference_padding,
     had_unaligned_warp,
     has_predictions,
@@ -38,8 +39,11 @@ from .family_defects import (
     is_swin_22k,
     is_videoprism_with_texts,
     may_follow_i3d_checkpoint,
+    reads_through_jpeg,
+    saved_overlapping_windows,
     takes_task_from_checkpoint,
     uses_padded_tencrop,
+    was_decoded,
 )
 from .input_defects import (
     corrects_audio,
@@ -180,6 +184,11 @@ CORRECTIONS = (
     Correction(14, "it missed dissolves at a high frame rate", detects_shots, had_high_rate),
     Correction(14, "it misjudged the sharpness or the borders", measures_quality, has_other_quality),
     Correction(14, "it took the model's own setting shorter_side as a size for the decoder", has_own_shorter_side),
+    Correction(15, "it did not compress the frames as JPEG, as BMT does", reads_through_jpeg, concerns=was_decoded),
+    Correction(15, "it weighted the center of a large crop more than its edges", saved_overlapping_windows),
+    Correction(
+        15, "its predictions weighted the center of a large crop more", had_overlapping_windows, has_predictions
+    ),
 )
 
 
