@@ -389,9 +389,16 @@ def run_visual_case(run_real_case, monkeypatch):
 @pytest.mark.parametrize("label", [label for label in REAL_CASES if label != "vggish"])
 def test_real_case_passes_with_the_published_values(run_visual_case, label):
     verdict = run_visual_case(label, swaps_channels=False)
-    tolerance = "tolerance" if label in ("clip", "clip logits", "resnet34") else "estimated tolerance"
+    tolerance = "estimated tolerance" if label in ("resnet50", "timm logits", "r21d") else "tolerance"
     match = re.match(rf"ok: error (\S+), {tolerance} ", verdict)
     assert match and float(match[1]) < 1e-3, verdict
+
+
+@pytest.mark.parametrize("label", ["i3d with raft", "i3d with pwc"])
+def test_flow_tolerance_covers_two_devices_and_tf32(label):
+    """With trained weights, a CPU is 0.006 away from the reference's GPU, and simulated TF32 is 0.02 away from fp32."""
+    assert REAL_CASES[label].get_tolerance(is_fast=False) > 2 * 0.006
+    assert REAL_CASES[label].get_tolerance(is_fast=True) > 2 * (0.006 + 0.02)
 
 
 @pytest.mark.sample(quick=1)

@@ -24,8 +24,11 @@ REPOSITORY_URL = "https://github.com/v-iashin/video_features/raw/40c3f29b991d3f5
 # Both tools see the same pixels, but the reference ran on a GPU, and CLIP in fp16: its own outputs for two batch sizes
 # differ by 0.004. A crop that is off by one pixel moves ResNet-34's embeddings by at least 0.047.
 SAME_INPUT_TOLERANCE = 0.01
-# The reference re-encodes the video for S3D. That moves a clip's embedding by up to 0.065 with trained ResNets and
-# X-CLIP. Swapped channels, a missing normalization or a squashed frame move it by at least 0.17.
+# I3D's flow is quantized to 8 bits, which amplifies rounding: a CPU is 0.006 away in fp32, and another device rounds
+# in its own way. TF32, which `fast` uses, adds 0.02.
+FLOW_TOLERANCE = 0.02
+# The reference re-encodes the video for S3D, which moves a clip's embedding by 0.06. Swapped channels, a missing
+# normalization or a squashed frame move the embeddings of other trained models by at least 0.17.
 S3D_TOLERANCE = 0.12
 # With synthetic weights, the reference's resampler moves VGGish's embeddings by 0.003. Resampling without a low-pass
 # filter moves them by 0.045, and a gain of 3 dB by 0.18.
@@ -217,6 +220,7 @@ CASES: tuple[PublishedCase, ...] = (
         seconds=2.7,
         num_steps=1,
         tolerance=S3D_TOLERANCE,
+        is_tolerance_estimated=False,
     ),
     FeaturesCase(
         label="vggish",
@@ -233,6 +237,7 @@ CASES: tuple[PublishedCase, ...] = (
         output=_pin_output("i3d", "rgb_raft_None_None_None_rgb", "9051f5169682f1e5c9594f2cad835e6804a46edd"),
         seconds=3.3,
         num_steps=1,
+        is_tolerance_estimated=False,
     ),
     FeaturesCase(
         label="i3d with raft",
@@ -241,6 +246,8 @@ CASES: tuple[PublishedCase, ...] = (
         output=_pin_output("i3d", "flow_raft_None_None_None_flow", "3488ccb92a97a45d0bd4e618d823716c8c014915"),
         seconds=3.3,
         num_steps=1,
+        tolerance=FLOW_TOLERANCE,
+        is_tolerance_estimated=False,
     ),
     FeaturesCase(
         label="i3d with pwc",
@@ -249,7 +256,9 @@ CASES: tuple[PublishedCase, ...] = (
         output=_pin_output("i3d", "flow_pwc_None_None_None_flow", "2f5c7d4e9567d547c127439755bbc1bd56cd455a"),
         seconds=3.3,
         num_steps=1,
+        tolerance=FLOW_TOLERANCE,
         is_default=False,
+        is_tolerance_estimated=False,
     ),
 )
 
