@@ -54,7 +54,7 @@ PURPOSES = {
 COMMITTED_FAMILIES = tuple(PURPOSES)
 TESTED_CHECKPOINTS = "../parity.md#which-checkpoints-are-tested"
 # The families whose default checkpoint has run.
-LOADED_DEFAULTS = ("ask", "caption", "clip", "embeddinggemma", "shots", "speech")
+LOADED_DEFAULTS = ("ask", "caption", "clip", "embeddinggemma", "i3d", "pwc", "s3d", "shots", "speech")
 CLASSIFIERS = ("clip", "i3d", "r21d", "resnet", "s3d", "timm")
 Cells = tuple[tuple[str, str], ...]  # (column, text)
 
@@ -121,6 +121,11 @@ def _describe_checkpoint_status(info: FamilyInfo) -> str:
         return f"There is no default checkpoint. [A few checkpoints]({TESTED_CHECKPOINTS}) have been loaded and tested."
     if info.name in LOADED_DEFAULTS:
         return f"The default checkpoint has been [loaded and run]({TESTED_CHECKPOINTS})."
+    if info.name == "raft":
+        return (
+            f"The authors' `raft-sintel.pth` has been [loaded and tested]({TESTED_CHECKPOINTS}). **The default "
+            "download, torchvision's conversion of that file, has not been loaded yet.**"
+        )
     if info.weights(info.default_model).mirror is not None:
         return (
             f"The default checkpoint has been [loaded and tested]({TESTED_CHECKPOINTS}) only as timm's copy, which is "
@@ -181,6 +186,7 @@ def _render_output(info: FamilyInfo, extractor: ExtractorCore) -> Iterator[str]:
             "mel bands upward."
         )
     if first.is_frame_sized:
+        yield "Flow between flat frames, such as black ones, or across a cut is arbitrary, and may be large."
         yield "![Optical flow color wheel](../images/flow.png)"
         yield (
             "In `--preview`, hue is the direction of motion and saturation is its magnitude, relative to the frame's "
