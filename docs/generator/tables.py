@@ -50,14 +50,14 @@ CHOICES = (
     Choice("search by text: faster", "clip", "--fps 1", "4 s"),
     Choice("classify or match scenes and objects", "dinov2", "--fps 1", "8 s"),
     Choice("classify or match scenes and objects: faster", "resnet50.a1_in1k", "--fps 1", "3 s"),
-    Choice("recognize actions †", "s3d", "", "8 s"),
+    Choice("recognize actions", "s3d", "", "8 s"),
     Choice("recognize actions in shorter clips †", "r21d", "", "9 s"),
-    Choice("features for action localization †", "i3d", "--streams rgb", "7 s", megabytes=51),
+    Choice("features for action localization", "i3d", "--streams rgb", "7 s", megabytes=51),
     Choice("classify audio †", "vggish", "", "3 s"),
     Choice("[transcribe speech](../speech.md)", "speech", "", "8 s"),
     Choice("[caption videos, or ask about them](../captions.md)", "caption", "", "37 s"),
     Choice("optical flow: more accurate †", "raft", "--side-size 256", "about 3 min"),
-    Choice("optical flow: faster †", "pwc", "--side-size 256", "about 1 min"),
+    Choice("optical flow: faster", "pwc", "--side-size 256", "about 1 min"),
 )
 
 

@@ -239,7 +239,8 @@ def test_activitynet_bmt(
     # BMT's datasets/load_features.py, and the folders that its main.py names
     embeddings = np.load(folder / "i3d_25fps_stack64step64_2stream_npy" / f"{name}_{key}.npy")
     assert embeddings.dtype == np.float32
-    assert errors(embeddings, f"activitynet-bmt/{name}/{key}").max() < (1e-4 if IS_X86 else 1e-2)
+    tolerance = {"rgb": 1e-4, "flow": 1e-3}[key] if IS_X86 else 1e-2  # elsewhere, the JPEG encoder rounds differently
+    assert errors(embeddings, f"activitynet-bmt/{name}/{key}").max() < tolerance
 
 
 def test_activitynet_bmt_audio(run_recipe: Callable[..., Path], vggish_weights: Path) -> None:

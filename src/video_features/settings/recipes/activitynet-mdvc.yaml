@@ -22,7 +22,8 @@ files:
 paper: https://arxiv.org/abs/2003.07758
 source: https://github.com/v-iashin/MDVC/blob/faab381459bc5ff581aa2c2e72881dd79dc7c8dc/README.md
 compared: >-
-  Against the code that loads the features: MDVC's AudioVideoFeaturesDataset reads both files. Apart from the clip
-  length, the settings are those of activitynet-bmt.
+  Only against the code that loads the features: MDVC's AudioVideoFeaturesDataset reads both files. Apart from the clip
+  length, the settings are those of activitynet-bmt, including its JPEG compression.
 differs: >-
-  The published features come from a script that preceded v-iashin/video_features. See also activitynet-bmt.
+  The published features come from a script that preceded v-iashin/video_features, and is assumed to prepare frames in
+  the same way. See also activitynet-bmt.

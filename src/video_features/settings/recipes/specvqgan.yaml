@@ -11,7 +11,8 @@ files:
 paper: https://arxiv.org/abs/2110.08791
 source: https://github.com/v-iashin/SpecVQGAN/blob/33c601d6dbb83867b8af5ad9b1613c31bafb4a40/README.md
 compared: >-
-  Against the published code, not the released features: v-iashin/video_features at 6e941308e8e6, branch specvqgan. With
-  synthetic weights, 43 embeddings of two videos match to 1e-2.
+  Against the features that SpecVQGAN released for four of its sample videos, with timm's copy of the trained weights.
+  For the first 12 embeddings of each video, the median error is 6 to 10%, and all cosine similarities exceed 0.99.
 differs: >-
-  The published features were extracted from videos re-encoded at 21.5 fps; we sample the original frames.
+  The published features were extracted from videos re-encoded at 21.5 fps; we sample the original frames. The encoder's
+  output depends on its version and threads: after `ffmpeg -i VIDEO -vf fps=21.5 NEW.mp4`, the median error is 0 to 3%.

@@ -20,8 +20,10 @@ paper: https://arxiv.org/abs/2101.10030
 source: >-
   https://github.com/GowthamGottimukkala/I3D_Feature_Extraction_resnet/blob/4cd6a1d9816096335ddeee3cd1ca67a82ba65f59/extract_features.py
 compared: >-
-  Against the published code, not the released features. With synthetic weights, all ten crops of two videos match to
-  1e-4, in the same order, if that code reads frames losslessly.
+  Against a third party's script, not the released features. With synthetic weights, all ten crops of two videos match
+  to 1e-4, in the same order, if that script reads frames losslessly.
 differs: >-
-  The published code saves each frame as a JPEG first, which changes the features by about 1e-2. It drops the frames
-  after the last full clip. RTFM's labels count them as a step, so we fill that clip by repeating the last frame.
+  The script saves frames as JPEG at ffmpeg's low default quality, which moves the embeddings of a trained Inception I3D
+  by 13 to 46%. We do not, because RTFM names other code for its features, and not how it stored frames. The script
+  drops the frames after the last full clip. RTFM's labels count them as a step, so we fill that clip by repeating the
+  last frame.

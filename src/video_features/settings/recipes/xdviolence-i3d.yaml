@@ -23,5 +23,5 @@ compared: >-
   Against the paper and the code that loads the features; the extraction code is not public. The files, crop order and
   numbers of time steps are tested.
 differs: >-
-  The frame size before cropping is unknown. To also compute optical flow, add --i3d.streams null; it is not written to
-  the benchmark's files.
+  The frame size before cropping, the resize filter and whether frames were saved as JPEG are unknown. To also compute
+  optical flow, add --i3d.streams null; it is not written to the benchmark's files.
