@@ -68,12 +68,11 @@ def planes_through_jpeg(decoded: VideoFrame, plan: RenderPlan) -> RGB:
     is_transposed, flipped_axes = plan.orientation
     is_full_range = decoded.format.name == JPEG_FORMAT or decoded.color_range == ColorRange.JPEG
     resized = VideoFrame(height, width, JPEG_FORMAT) if is_transposed else VideoFrame(width, height, JPEG_FORMAT)
-    for source, target, kind in zip(decoded.planes, resized.planes, (LUMA, CHROMA, CHROMA), strict=True):
-        stored = view_plane(source)
-        pixels = _resize_width(np.flip(stored.T if is_transposed else stored, flipped_axes), target.width)
+    for stored, target, kind in zip(view_planes(decoded), view_planes(resized), (LUMA, CHROMA, CHROMA), strict=True):
+        pixels = _resize_width(np.flip(stored.T if is_transposed else stored, flipped_axes), target.shape[1])
         if not is_full_range:
             pixels = (np.minimum(pixels, kind.limit) * kind.gain - kind.offset) >> kind.shift
-        view_plane(target)[:] = _resize_height(pixels, target.height, kind.precise_rows).clip(0, 255)
+        target[:] = _resize_height(pixels, len(target), kind.precise_rows).clip(0, 255)
     return _encode_and_decode(resized)
 
 
@@ -82,9 +81,10 @@ def rgb_through_jpeg(rgb: RGB) -> RGB:
     return _encode_and_decode(VideoFrame.from_ndarray(rgb, "rgb24").reformat(format=JPEG_FORMAT, threads=1))
 
 
-def view_plane(plane: Any) -> npt.NDArray[np.uint8]:
-    """Return a view (H, W) of an 8-bit plane in CPU memory, without the padding at the end of each line."""
-    return np.frombuffer(plane, np.uint8).reshape(plane.height, plane.line_size)[:, : plane.width]
+def view_planes(decoded: VideoFrame) -> list[npt.NDArray[np.uint8]]:
+    """Return a view (H, W) of each 8-bit plane in CPU memory, without the padding at the end of each line."""
+    planes: Any = decoded.planes
+    return [np.frombuffer(each, np.uint8).reshape(each.height, each.line_size)[:, : each.width] for each in planes]
 
 
 def _encode_and_decode(frame: VideoFrame) -> RGB:
