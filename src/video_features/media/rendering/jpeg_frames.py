@@ -13,13 +13,12 @@ import io
 import math
 from fractions import Fraction
 from functools import lru_cache
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import PIL.Image
 from av.codec.context import CodecContext
-from av.video.codeccontext import VideoCodecContext
 from av.video.frame import VideoFrame
 from av.video.reformatter import ColorRange
 
@@ -88,7 +87,7 @@ def view_planes(decoded: VideoFrame) -> list[npt.NDArray[np.uint8]]:
 
 
 def _encode_and_decode(frame: VideoFrame) -> RGB:
-    encoder = cast(VideoCodecContext, CodecContext.create("mjpeg", "w"))
+    encoder = CodecContext.create("mjpeg", "w")
     encoder.width, encoder.height, encoder.pix_fmt = frame.width, frame.height, JPEG_FORMAT
     encoder.time_base = Fraction(1, 25)  # required, but without effect
     encoder.qmin = encoder.qmax = QUANTIZER
