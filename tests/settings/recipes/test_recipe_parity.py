@@ -239,7 +239,7 @@ def test_activitynet_bmt(
     # BMT's datasets/load_features.py, and the folders that its main.py names
     embeddings = np.load(folder / "i3d_25fps_stack64step64_2stream_npy" / f"{name}_{key}.npy")
     assert embeddings.dtype == np.float32
-    tolerance = {"rgb": 1e-4, "flow": 1e-3}[key] if IS_X86 else 1e-2  # elsewhere, the JPEG encoder rounds differently
+    tolerance = 1e-4 if key == "rgb" and IS_X86 else 1e-2  # quantized flow and JPEG amplify rounding
     assert errors(embeddings, f"activitynet-bmt/{name}/{key}").max() < tolerance
 
 
