@@ -40,6 +40,7 @@ from .frame_filters import (
     deinterlace,
 )
 from .gpu_frames import CUDA_FORMAT, frame_to_cpu, get_gpu_planes
+from .jpeg_frames import has_jpeg_planes, planes_through_jpeg, rgb_through_jpeg, view_planes
 from .narrow_band import ColorModel, FfmpegInput, get_ffmpeg_path
 from .render_plan import BT601, RenderPlan, RenderPlanner, get_cropped_size, plan_draft
 from .renderer import MIN_OPAQUE_ALPHA, Renderer
@@ -152,6 +153,7 @@ class FrameConverter:
         is_transposed, _ = plan.orientation
         # Compositing looks at the whole alpha channel. `bit_depth` rescales a frame in place, and so only once.
         is_divisible = not self.may_composite(decoded) and self._options.bit_depth is None
+        is_divisible &= not self._options.through_jpeg  # JPEG's blocks lie on the whole frame's grid
         return Rendering(
             plan,
             stored_size,
@@ -192,6 +194,9 @@ class FrameConverter:
 
     def render(self, decoded: VideoFrame, plan: RenderPlan, separate_alpha: VideoFrame | None) -> RGB:
         """Return a cropped frame as it is displayed: with size, bit depth, tone mapping, background and rotation."""
+        through_jpeg = self._options.through_jpeg
+        if through_jpeg and separate_alpha is None and has_jpeg_planes(decoded, plan):
+            return planes_through_jpeg(decoded, plan)
         self._prepare_16_bits(decoded, plan)
         if plan.maps_tones:
             rgb = self._renderer.render(self._to_hdr_rgb(decoded, plan), plan.tags)
@@ -200,7 +205,8 @@ class FrameConverter:
         alpha = self._read_alpha(decoded, plan, separate_alpha)
         if alpha is not None:
             rgb = self._renderer.composite(rgb, alpha)
-        return _make_contiguous(_orient(rgb, plan.orientation))
+        rgb = _make_contiguous(_orient(rgb, plan.orientation))
+        return rgb_through_jpeg(rgb) if through_jpeg else rgb
 
     def _read_alpha(
         self, decoded: VideoFrame, plan: RenderPlan, separate_alpha: VideoFrame | None
@@ -508,16 +514,10 @@ def get_yuv_planes(decoded: VideoFrame, plan: RenderPlan) -> YuvPlanes | None:
     format_name = decoded.format.name
     planes: Any = get_gpu_planes(decoded) if format_name == CUDA_FORMAT else None
     if planes is None:
-        planes = _view_planes(decoded)
+        planes = view_planes(decoded)
     y, u, v = planes
     is_full_range = format_name == "yuvj420p" or decoded.color_range == ColorRange.JPEG
     return YuvPlanes(y, u, v, YuvLayout(plan.matrix, is_full_range, *plan.orientation))
-
-
-def _view_planes(decoded: VideoFrame) -> list[npt.NDArray[np.uint8]]:
-    """Return a view (H, W) of each 8-bit plane in CPU memory, without the padding at the end of each line."""
-    planes: Any = decoded.planes
-    return [np.frombuffer(each, np.uint8).reshape(each.height, each.line_size)[:, : each.width] for each in planes]
 
 
 def frame_signature(decoded: VideoFrame) -> object:
