@@ -183,8 +183,8 @@ def _render_output(info: FamilyInfo, extractor: ExtractorCore) -> Iterator[str]:
     if first.is_frame_sized:
         yield "![Optical flow color wheel](../images/flow.png)"
         yield (
-            "In `--preview`, hue is the direction of motion and saturation is its magnitude, relative to the frame's "
-            "maximum. White means no motion."
+            "In `--preview` and the viewer, hue is the direction of motion and saturation is its magnitude. White "
+            "means no motion. Full color starts at 1/40 of the longer side, or at 5 pixels if that is more."
         )
 
 

@@ -19,7 +19,7 @@ from video_features.cli.demo import packaged_video
 from video_features.extraction import ExtractorCore
 from video_features.extraction.sampling.base import AudioExcerpt
 from video_features.media import iter_samples, open_source
-from video_features.results.flow_image import flow_to_image
+from video_features.results.flow_image import draw_flow_key
 
 IMAGES = Path(__file__).parents[1] / "images"
 RADIUS = 90
@@ -28,12 +28,7 @@ SPECTROGRAM_COUNT = 5
 
 def draw_flow_wheel() -> PIL.Image.Image:
     """Return the optical flow color wheel."""
-    steps = (np.arange(2 * RADIUS, dtype=np.float32) - RADIUS + 0.5) / RADIUS
-    flow = np.stack(np.meshgrid(steps, steps))  # x, y
-    outside = np.hypot(*flow) > 1
-    flow[:, outside] = 0
-    alpha = np.where(outside, 0, 255).astype(np.uint8)
-    return PIL.Image.fromarray(np.dstack([flow_to_image(flow), alpha]))
+    return PIL.Image.fromarray(draw_flow_key(RADIUS))
 
 
 def draw_spectrograms(extractor: ExtractorCore) -> PIL.Image.Image:

@@ -719,7 +719,9 @@ def test_a_preview_shows_each_frame_above_its_flow(
     for (_, image), frame, flow in zip(shown, moving_pattern(6, 64, 96), outcome.features.values["pwc"], strict=False):
         assert image.shape == (130, 98, 3)
         resized = np.asarray(PIL.Image.fromarray(frame).resize((97, 65), PIL.Image.Resampling.BILINEAR))
-        colors = flow_to_image(torch.from_numpy(flow.copy())).permute(1, 2, 0).numpy()
+        limited = flow / np.hypot(*flow).clip(min=5)  # 5 pixels are full color
+        limited[:, 0, 0] = 1, 0  # torchvision scales to the peak
+        colors = flow_to_image(torch.from_numpy(limited)).permute(1, 2, 0).numpy()
         for actual, expected in ((image[:65, :97], resized), (image[65:, :97], colors)):
             difference = np.abs(actual.astype(float) - expected).mean()
             assert difference < 12 and difference < 0.5 * np.abs(actual.astype(float) - expected[:, :, ::-1]).mean()
