@@ -13,7 +13,7 @@ from pathlib import Path, PurePath
 from ..._utils.logs import log_and_ignore
 from ...errors import OutputError, SettingsError
 from ...media.sources.source_paths import source_exists
-from ...media.timeline.segments import Segment
+from ...media.timeline.segments import Segment, is_empty_range
 from ...model_info.feature_traits import get_traits
 from ...outputs.comparison.differences import get_kind
 from ...outputs.comparison.policies import SAME_SPACE
@@ -24,7 +24,8 @@ from ...outputs.readers.videos.saved_videos import SavedVideo, drop_copies
 from ...results import Features
 from ...results.lanes import LaneBuilder
 from ...results.selectors import format_model_title, name_model
-from ...results.time_ranges import starts_with_frame
+from ...results.step_coverage import INSTANT_FPS
+from ...results.time_ranges import ROUNDING_TOLERANCE_SECONDS, starts_with_frame
 from ...results.vectors import get_vector_dim, has_vector_shapes, is_detection
 from ...storage.atomic_write import short_hash
 from ...storage.paths.locations import is_remote, split_location
@@ -236,6 +237,15 @@ class VideoItem:
     def limit_end(self, start: float, end: float) -> float:
         """Clamp the end of a time range to the video's duration. The last time step may extend beyond the video."""
         return min(end, self.seconds) if start < self.seconds else end
+
+    def extend_instant(self, start: float, end: float) -> tuple[float, float]:
+        """Return a time range that `cut` accepts: one without a duration lasts for one frame."""
+        if not is_empty_range(start, end):
+            return start, end
+        duration = 1 / (self.fps or INSTANT_FPS)
+        if self.seconds and start <= self.seconds + ROUNDING_TOLERANCE_SECONDS:
+            start = max(0, min(start, self.seconds - duration))  # at the very end, the last frame is displayed
+        return start, start + duration
 
 
 @lru_cache(maxsize=1)  # the caches of query models have the item as their key

@@ -14,6 +14,7 @@ from typing import Literal
 
 from ..._utils.hints import names_unsupported_libraries
 from ...errors import OutputError, SettingsError, escape_unprintable
+from ...media.timeline.segments import is_empty_range
 from ...messages import Hint, Message, Setting, either, to_message
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, load_index
@@ -426,10 +427,14 @@ def _to_probable_rows(
 def _to_row(query: Query, rank: int, hit: SearchHit, options: _Options, **extra_columns: object) -> Hit:
     start = max(0.0, hit.start_seconds - options.pad_seconds)
     end = hit.video.limit_end(hit.start_seconds, hit.end_seconds + options.pad_seconds)
+    if is_empty_range(start, end):  # not rounded, or the range could miss its own time step
+        start, end = hit.video.extend_instant(start, end)
+    else:
+        start, end = round(start, 6), round(end, 6)
     best = round(hit.best_seconds, 6)
     columns = {"query": query.label, "rank": rank, "score": round(hit.score, 6), "best_seconds": best, **extra_columns}
     fps = hit.video.fps if hit.video.path is None else None  # an EDL cannot probe a remote or missing file
-    row = Hit(hit.video.location, round(start, 6), round(end, 6), columns, fps)
+    row = Hit(hit.video.location, start, end, columns, fps)
     if hit.source is not None and hit.step is not None and BOX in hit.source.detection_keys:
         options.boxes[identify_hit(row)] = hit.source, hit.step
     return row
