@@ -292,7 +292,8 @@ def test_flow_shows_the_latest_position(open_page: Any) -> None:
     requests: list[Any] = []
     page.locator(".flow img[src]").wait_for()
     page.route("**/flow/*", requests.append)
-    page.evaluate("for (const seconds of [1, 2, 3]) page.showFlow(seconds)")
+    for _ in range(3):
+        page.keyboard.press("ArrowRight")
     for number in range(2):
         wait_for(page, lambda number=number: len(requests) > number)
         requests[number].continue_()

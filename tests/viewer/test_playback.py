@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import io
+import math
 import shutil
 import threading
 from collections.abc import Iterator
+from fractions import Fraction
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +17,7 @@ from PIL import Image
 
 from support.chromium import launch_browser, open_page, playwright, wait_for
 from support.media.ffmpeg_cli import ffmpeg
+from support.outputs.numbered_steps import LEVELS_PER_FRAME, extract_numbered
 from support.outputs.painted_boxes import SOURCE, Painted, extract_painted, find_red, write_changing_video
 from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import address, run, serving, serving_export, text_encoder, write_features
@@ -32,6 +35,12 @@ READ_RED = """video => {
     const context = document.createElement("canvas").getContext("2d");
     context.drawImage(video, 0, 0);
     return context.getImageData(8, 8, 1, 1).data[0];
+}"""
+READ_COLOR = """image => {
+    if (!image.complete || !image.naturalWidth) return [];
+    const context = document.createElement("canvas").getContext("2d");
+    context.drawImage(image, 0, 0);
+    return [...context.getImageData(8, 8, 1, 1).data.slice(0, 3)];
 }"""
 # In Firefox, `page.goto` may miss the end of a navigation within the page.
 SET_HASH = "hash => { location.hash = hash; }"
@@ -139,6 +148,64 @@ def test_boxes_count_from_the_start_of_the_file(name: str, open_page: Any, tmp_p
             expect(page.locator(".detections")).to_contain_text(label)
             wait_for_player(page)
             wait_for(page, lambda: is_box_on_rectangle(page, player))
+        page.close()
+
+
+def check_one_frame(page: Any) -> int:
+    """Check that the box, the text and the lane are those of the frame on the screen, and return its number."""
+    number = round(wait_for_player(page).evaluate(READ_RED) / LEVELS_PER_FRAME)
+    expect(page.locator(".detections")).to_have_text(f"box {number}")
+    expect(page.locator(".captions p")).to_have_text([f"frame {number}"])
+    expect(page.locator(".legend", has_text="score").locator("b")).to_have_text(f"{number}.000")
+    return number
+
+
+@pytest.mark.parametrize(("rate", "is_exported"), [("10", False), ("30000/1001", True)])
+def test_all_parts_show_the_displayed_frame(rate: str, is_exported: bool, open_page: Any, tmp_path: Path) -> None:
+    out = extract_numbered(tmp_path, rate, num_frames=60, with_boxes=True)
+    with serving_export(export_viewer(out, tmp_path / "page")) if is_exported else serving(out) as url:
+        page = open_page(f"{url}#/videos/a.mp4?t=0&state=paused")
+        player = wait_for_player(page)
+        for tenths in range(1, 10):
+            page.keyboard.press("Shift+ArrowRight")
+            limit = Fraction(tenths, 10) + Fraction(1, 2000)  # times are rounded to milliseconds
+            assert check_one_frame(page) == math.ceil(limit * Fraction(rate)) - 1
+        for seconds in (0.7999999, 1 / 30, 2 / 30, 32 / 30):  # as the player's own controls seek
+            player.evaluate("(video, seconds) => video.currentTime = seconds", seconds)
+            check_one_frame(page)
+        for milliseconds in (70, 110, 130):
+            page.keyboard.press("Space")
+            page.wait_for_timeout(milliseconds)
+            page.keyboard.press("Space")
+            page.wait_for_url("**state=paused")
+            number = check_one_frame(page)
+        page.reload()
+        assert check_one_frame(page) == number
+        player.evaluate("video => video.currentTime = 100")
+        assert check_one_frame(page) == 59
+        page.close()
+
+
+def test_flow_is_that_of_the_frame_unless_a_time_is_hovered(open_page: Any, tmp_path: Path) -> None:
+    def wait_for_color(color: list[int]) -> None:
+        wait_for(page, lambda: page.locator(".flow img").evaluate(READ_COLOR) == pytest.approx(color, abs=4))
+
+    # Frame k moves k pixels to the right, which is red. Like a flow model's, the time steps are overlapping pairs.
+    ffmpeg("-f lavfi -i color=s=64x48:r=1:d=6 -pix_fmt yuv420p", tmp_path / "a.mp4")
+    flow = np.zeros((5, 2, 48, 64), np.float32)
+    flow[:, 0] = np.arange(5).reshape(5, 1, 1)
+    write_features(tmp_path, tmp_path / "a.mp4", "raft", flow, seconds=6, times=[(k, k + 2) for k in range(5)], fps=1)
+    with serving(tmp_path) as served:
+        page = open_page(f"{served}#/videos/a.mp4?t=1&state=paused")
+        expect(page.locator(".flow")).to_contain_text("full color is 5 px or more")
+        wait_for_color([255, 204, 204])
+        ruler = page.locator(".ruler")
+        ruler.hover(position={"x": 0.75 * ruler.bounding_box()["width"], "y": 10})
+        wait_for_color([255, 51, 51])
+        expect(page.locator(".flow")).to_contain_text("at the pointer, 0:04.5")
+        page.get_by_role("heading", level=1).hover()
+        wait_for_color([255, 204, 204])
+        expect(page.locator(".flow")).to_contain_text("of this frame")
         page.close()
 
 

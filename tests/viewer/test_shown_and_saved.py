@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import threading
 import zipfile
 from pathlib import Path
 from typing import Any
 
+import av
 import numpy as np
 import pytest
 
@@ -20,13 +22,17 @@ from support.chromium import (
     playwright,
     search_for,
     select_whole_map,
+    wait_for,
 )
 from support.media.ffmpeg_cli import ffmpeg
+from support.outputs.numbered_steps import extract_numbered, read_number
 from support.outputs.saved_transcripts import write_transcript
-from support.outputs.viewer_run import address, run, serving, text_encoder, write_features
+from support.outputs.viewer_run import address, fetch, run, serving, text_encoder, write_features
+from support.platforms import require
 from support.running import run_cli
-from video_features import Video, extract, read_list, read_segment_table, search
+from video_features import Video, cut, extract, read_list, read_segment_table, search
 from video_features.analysis.search.folder_items import VideoItem
+from video_features.viewer.static_export import export_viewer
 
 __all__ = ["address", "browser", "open_page", "run", "text_encoder"]
 pytestmark = [pytest.mark.slow, needs_chromium]
@@ -238,13 +244,41 @@ def test_url_keeps_the_filters(open_page: Any) -> None:
         check(page)
 
 
-def test_edl_of_mixed_frame_rates_is_refused(browser: Any, tmp_path: Path, text_encoder: None) -> None:
-    write_features(tmp_path, tmp_path / "ntsc.mp4", "clip", AXES[[0]], "ViT-B_32", fps=30000 / 1001)
-    write_features(tmp_path, tmp_path / "pal.mp4", "clip", AXES[[1]], "ViT-B_32", fps=25)
-    with serving(tmp_path) as served, browser.new_page() as page:
-        page.goto(served + SEARCH)
+def download_edls(open_page: Any, folder: Path) -> dict[str, str]:
+    """Return the EDLs of hits from 1 s to 2 s in videos of three frame rates, by file name."""
+    for name, fps in [("ntsc", 30000 / 1001), ("pal", 25), ("phone", 30)]:
+        write_features(folder, folder / f"{name}.mp4", "clip", AXES[[0]], "ViT-B_32", times=[(1, 2)], fps=fps)
+    downloads: list[Any] = []
+    with serving(folder) as served:
+        page = open_page(served + SEARCH)
+        page.on("download", lambda started: downloads.append(started))
+        page.get_by_text("3 of 3").wait_for()
         page.get_by_role("button", name="EDL").click()
-        page.get_by_text("ntsc.mp4 has 29.97 fps and pal.mp4 has 25 fps").wait_for()
+        expect(page.locator("#message")).to_contain_text("there are 2 downloads")
+        wait_for(page, lambda: len(downloads) == 2)
+        edls = {started.suggested_filename: started.path().read_text() for started in downloads}
+        page.close()
+    return edls
+
+
+def test_edls_are_read_by_opentimelineio(open_page: Any, tmp_path: Path) -> None:
+    adapters = require("opentimelineio").adapters
+    edls = download_edls(open_page, tmp_path)
+    for name, rate, videos in [
+        ("hits-29.97fps.edl", 30, ["ntsc.mp4", "phone.mp4"]),
+        ("hits-25fps.edl", 25, ["pal.mp4"]),
+    ]:
+        clips = adapters.read_from_string(edls[name], "cmx_3600", rate=rate).find_clips()
+        found = [(clip.name, clip.source_range.start_time.value, clip.source_range.duration.value) for clip in clips]
+        assert found == [(video, rate, rate) for video in videos]
+
+
+def test_each_frame_rate_gets_an_edl(open_page: Any, tmp_path: Path) -> None:
+    edls = download_edls(open_page, tmp_path)
+    assert {name: re.findall("CLIP NAME: (.*)", text) for name, text in edls.items()} == {
+        "hits-29.97fps.edl": ["ntsc.mp4", "phone.mp4"],
+        "hits-25fps.edl": ["pal.mp4"],
+    }
     result = run_cli("search", tmp_path, "0", "-o", tmp_path / "hits.edl")
     assert result.exit_code != 0 and "an EDL has one frame rate" in result.output
     assert not (tmp_path / "hits.edl").exists()
@@ -274,4 +308,65 @@ def test_only_what_a_model_supports_is_offered(open_page: Any, run: Path, tmp_pa
         page.locator(".said .spans a").click()
         page.locator(".lane").first.wait_for()
         expect(page.get_by_role("button", name="Find similar")).to_have_count(0)
+        page.close()
+
+
+def test_rows_without_a_duration_are_counted(open_page: Any, run: Path, tmp_path: Path) -> None:
+    rows = ["0,1,sit,fall", "2,2,sit,fall", "2.5,2.5,sit,sit", "3,3,sit,walk"]
+    table = tmp_path / "predicted.csv"
+    table.write_text("path,start_seconds,end_seconds,true_label,label\n" + "".join(f"a.mp4,{row}\n" for row in rows))
+    with serving(run, segments=[table]) as served:
+        page = open_page(served)
+        expect(page.locator(".tables small").first).to_have_text("4 rows in 1 video")
+        page.get_by_role("link", name="3 mistakes").click()
+        page.get_by_role("link", name="sit → walk").click()
+        expect(page.locator(".legend", has_text="Predicted")).to_contain_text("walk ✗ wrong")
+        page.close()
+
+
+def test_reversed_row_is_named_as_not_counted(run: Path, tmp_path: Path) -> None:
+    (tmp_path / "labels.csv").write_text("path,start_seconds,end_seconds\n" + "a.mp4,0,1\n" * 100 + "a.mp4,3,2\n")
+    with serving(run, segments=[tmp_path / "labels.csv"]) as served:
+        (table,) = fetch(served, "api/tables")[1]
+    assert (table["rows"], table["problem"]) == (100, "Not counted: 1 row whose end is before the start.")
+
+
+@pytest.mark.parametrize("rate", ["10", "30000/1001"])
+def test_saved_hits_without_a_duration_are_cut_to_one_frame(rate: str, open_page: Any, tmp_path: Path) -> None:
+    out = extract_numbered(tmp_path, rate, num_frames=6)
+    with serving(out) as served:
+        search_for(page := open_page(served), "frame")
+        download(page, page.locator(".said").get_by_role("button", name="CSV"), tmp_path / "viewer.csv")
+        page.close()
+    assert run_cli("search", out, "--said", "frame", "-o", tmp_path / "command.csv").exit_code == 0
+    for name in ("viewer", "command"):
+        numbers = []
+        for clip in cut(tmp_path / f"{name}.csv", output=tmp_path / name, progress=False):
+            with av.open(str(clip.file)) as container:
+                numbers.append([read_number(frame.to_image()) for frame in container.decode(video=0)])
+        assert numbers == [[0], [1], [2], [3], [4], [5]]
+    for hit in search(out, said="frame"):  # as an example, each hit finds only itself
+        best, second = search(out, like=hit, merge=False, top=2)
+        assert (best.start_seconds, best.score, second.score) == (hit.start_seconds, 1, 0)
+
+
+def test_shared_page_keeps_slashes_that_are_no_path(open_page: Any, run: Path, tmp_path: Path) -> None:
+    note = "said as /kat/ twice or /k/ and /g/."
+    (tmp_path / "notes.csv").write_text(f"path,label,note\na.mp4,cat,{note} From /home/my name/a.wav to /tmp/b.wav\n")
+    index = export_viewer(run, tmp_path / "page", "a.mp4", segments=[tmp_path / "notes.csv"])
+    page = open_page(f"{index.as_uri()}#/videos/a.mp4")
+    expect(page.locator(".legend small").first).to_have_text(f"note {note} From a.wav to b.wav")
+    page.close()
+
+
+def test_overview_requests_no_frame_of_audio(open_page: Any, tmp_path: Path) -> None:
+    """`open_page` fails if a request is refused."""
+    for name in ("a.wav", "b.mp4", "c.mkv"):
+        ffmpeg("-f lavfi -i sine=d=1", tmp_path / name)
+        write_features(
+            tmp_path / "out", tmp_path / name, "vggish", AXES[:2], classes=[{name: 1}] * 2, sample_rate=16_000
+        )
+    with serving(tmp_path / "out") as served:
+        page = open_page(served)
+        expect(page.locator(".no-thumbnail")).to_have_text(["Audio"] * 6)
         page.close()

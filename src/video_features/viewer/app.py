@@ -18,11 +18,12 @@ from starlette.staticfiles import StaticFiles
 from .._utils.hints import render
 from ..errors import MediaError, SettingsError, VideoFeaturesError
 from ..outputs.segments import SegmentTable, render_segments
+from ..outputs.segments.edl import group_by_frame_rate
 from .downloads import cut_into_archive, parse_rows
 from .inspection import get_file_version
 from .outdated_spans import drop_outdated
 from .payloads import ViewerApi
-from .thumbnails import render_boxed_frame, render_flow, render_frame, render_lanes
+from .thumbnails import is_audio_file, render_boxed_frame, render_flow, render_flow_key, render_frame, render_lanes
 from .transcoding import Preview, PreviewTranscoder, get_browser_media_type, is_played_as_original
 
 STATIC = Path(__file__).parent / "static"
@@ -79,9 +80,14 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
         left_out: list[str] = []
         if format != "txt":  # a list of paths is an input of `extract`, which a replaced video needs most
             current, left_out = drop_outdated(api.contents, current)
-        table = SegmentTable(parse_rows(api, current, as_clips=format == "edl"))
-        media_type = "application/octet-stream" if format == "parquet" else "text/plain; charset=utf-8"
+        rows = parse_rows(api, current, as_clips=format == "edl")
         headers = {"X-Left-Out": str(len(left_out))}
+        if format == "edl" and rows:  # an EDL has one frame rate, so the client requests each `part` in turn
+            by_rate = group_by_frame_rate(rows)
+            headers["X-Frame-Rates"] = ",".join(f"{fps:.5g}" for fps in by_rate)
+            rows = dict(enumerate(by_rate.values()))[int(request.query_params.get("part", 0))]
+        table = SegmentTable(rows)
+        media_type = "application/octet-stream" if format == "parquet" else "text/plain; charset=utf-8"
         return Response(render_segments(table, format, table.columns), 200, headers, media_type)
 
     def clips(request: Request) -> Response:
@@ -136,6 +142,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
         _route("/api/videos/{id:int}", lambda request, id: api.video(id)),
         _route("/api/videos/{id:int}/lanes", lanes),
         _route("/api/videos/{id:int}/preview", preview),
+        _route("/api/videos/{id:int}/is-audio", lambda request, id: is_audio_file(api.contents.get_video(id))),
         _route("/api/features/{id:int}/similarity", lambda request, id: api.similarity(id)),
         _route("/api/features/{id:int}/transcript", lambda request, id: api.transcript(id)),
         _route("/api/features/{id:int}/texts", lambda request, id: api.texts(id)),
@@ -154,6 +161,7 @@ def create_app(api: ViewerApi, previews: PreviewTranscoder) -> Starlette:
         _route("/frames/{id:int}.jpg", frame),
         _route("/boxes/{id:int}/{step:int}.jpg", boxed_frame),
         _route("/flow/{id:int}.jpg", lambda request, id: _jpeg(render_flow(api.flow_at(id, _get_seconds(request))))),
+        _route("/flow-key.png", lambda request: Response(render_flow_key(), media_type="image/png")),
         _route("/figures/{id:int}.{format}", figure),
     ]
     return Starlette(routes=routes)

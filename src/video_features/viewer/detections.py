@@ -9,8 +9,8 @@ import numpy.typing as npt
 
 from ..analysis.search.folder_items import FeatureItem
 from ..analysis.search.hit_boxes import FrameGeometry
-from ..results.step_coverage import extend_instants
 from ..results.vectors import BOX, KEYPOINTS
+from .extracted_ranges import TIME_DECIMALS, get_covered_times
 
 # A response reaches this far from the playhead in each direction, by whichever limit comes first.
 NEAR_SECONDS, NEAR_STEPS = 10, 1000
@@ -38,9 +38,9 @@ class Detections:
         self._geometry = FrameGeometry(item.video.location, item.output.metadata)
         self._arrays = {key: features.read_float32(key) for key in item.detection_keys}
         self._texts = features.texts
-        self._starts = starts = features.start_seconds
-        self._sorted_starts = np.sort(starts)
-        self._ends = extend_instants(starts, features.end_seconds, item.video.fps)
+        starts = features.start_seconds
+        self._starts, self._ends = (times.round(TIME_DECIMALS) for times in get_covered_times(item))
+        self._sorted_starts = np.sort(self._starts)
         self._frame_seconds = list(
             map(item.get_frame_seconds, starts.tolist(), features.end_seconds.tolist(), strict=True)
         )
@@ -62,8 +62,8 @@ class Detections:
             "start": start,
             "end": end,
             "steps": steps.tolist(),
-            "starts": self._starts[steps].round(6).tolist(),
-            "ends": self._ends[steps].round(6).tolist(),
+            "starts": self._starts[steps].tolist(),
+            "ends": self._ends[steps].tolist(),
             "texts": None if self._texts is None else [self._texts[step] for step in steps],
         }
         times = [self._frame_seconds[step] for step in steps]

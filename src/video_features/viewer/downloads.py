@@ -19,7 +19,6 @@ from ..errors import MediaError, SettingsError
 from ..media import open_source
 from ..media.video.video_track import VideoFileTrack
 from ..outputs.segments import SegmentRow
-from ..results.step_coverage import INSTANT_FPS
 from .outdated_spans import Span
 from .payloads import ViewerApi
 
@@ -35,34 +34,32 @@ def parse_rows(api: ViewerApi, spans: Sequence[Span], *, as_clips: bool) -> list
     """Parse a list of {video, start, end}. Videos are given by id, so a request cannot access arbitrary files.
 
     An item with a `table` keeps the columns of its `row` in that table. A scene has several `rows` instead, and is
-    replaced by them. With `as_clips`, a scene stays whole and keeps the columns in which its rows agree, and an item
-    without a duration lasts for one frame.
+    replaced by them. With `as_clips`, a scene stays whole and keeps the columns in which its rows agree. A row without
+    a duration lasts for one frame.
     """
     rows = []
     for span in spans:
         video = api.contents.get_video(span["video"])
         columns = {column: span[key] for key, column in HIT_COLUMNS.items() if span.get(key, "") != ""}
-        row = SegmentRow(video.key, span["start"], span["end"], columns, video.fps)
-        if as_clips and row.start_seconds == row.end_seconds:
-            row = _extend_to_frame(row, span["start"], video)
+        row = _extend_instant(SegmentRow(video.key, span["start"], span["end"], columns, video.fps), video)
         if "table" not in span:
             rows.append(row)
             continue
         table = api.get_table(span["table"])
         listed = [table.rows[number] for number in span.get("rows") or [span["row"]]]
         if "rows" in span and not as_clips:
-            rows += [replace(original, path=video.key, is_named_by_id=False) for original in listed]
+            rows += [replace(_extend_instant(one, video), path=video.key, is_named_by_id=False) for one in listed]
         else:
             shared = _find_shared_columns(listed)
             rows.append(replace(row, columns=shared, written_as=listed[0].written_as, is_named_by_id=False))
     return rows
 
 
-def _extend_to_frame(row: SegmentRow, seconds: float, video: VideoItem) -> SegmentRow:
-    duration = 1 / (video.fps or INSTANT_FPS)
-    if video.seconds:  # at the very end, the last frame is displayed
-        seconds = max(0, min(seconds, video.seconds - duration))
-    return replace(row, start_seconds=seconds, end_seconds=seconds + duration)
+def _extend_instant(row: SegmentRow, video: VideoItem) -> SegmentRow:
+    if row.end_seconds is None or row.start_seconds is None:
+        return row
+    start, end = video.extend_instant(row.start_seconds, row.end_seconds)
+    return replace(row, start_seconds=start, end_seconds=end)
 
 
 def _find_shared_columns(rows: Sequence[SegmentRow]) -> dict[str, object]:

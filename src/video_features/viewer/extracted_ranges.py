@@ -1,4 +1,4 @@
-"""The time ranges of a video that were extracted."""
+"""The time ranges of a video that were extracted, and those that its time steps cover."""
 
 from __future__ import annotations
 
@@ -7,17 +7,20 @@ from collections.abc import Iterator, Sequence
 from fractions import Fraction
 
 from ..analysis.search.folder_items import FeatureItem, VideoItem
+from ..analysis.search.indexed_output import get_step_times
 from ..media.timeline.frame_rates import as_fraction
 from ..media.timeline.segments import Segment
+from ..results.step_coverage import Seconds, StepCoverage
 from ..results.vectors import SEGMENTING_FEATURES
 
+TIME_DECIMALS = 6  # browsers count microseconds, so a time step starts exactly when the player displays its frame
 WHOLE_VIDEO = (Segment(),)
 DETECTED_SEGMENTS = tuple(SEGMENTING_FEATURES)  # unlike a table, these settings select nothing beforehand
 
 
 def list_extracted_ranges(video: VideoItem) -> tuple[Segment, ...]:
     """Return the sorted, disjoint time ranges that any of a video's features was asked to read."""
-    segments = [segment for item in video.features for segment in _list_requested(item)]
+    segments = [segment for item in video.features for segment in list_requested_ranges(item)]
     merged: list[Segment] = []
     for segment in sorted(segments, key=lambda segment: segment.start):
         if not merged or (merged[-1].end is not None and merged[-1].end < segment.start):
@@ -27,7 +30,8 @@ def list_extracted_ranges(video: VideoItem) -> tuple[Segment, ...]:
     return tuple(merged)
 
 
-def _list_requested(item: FeatureItem) -> Sequence[Segment]:
+def list_requested_ranges(item: FeatureItem) -> Sequence[Segment]:
+    """Return the time ranges that one output was asked to read."""
     if item.metadata is None:
         return WHOLE_VIDEO
     source = item.metadata.source
@@ -37,6 +41,14 @@ def _list_requested(item: FeatureItem) -> Sequence[Segment]:
     if item.metadata.provenance.settings.get("first_clip") is True:
         return [Segment(segment.start, as_fraction(float(item.output.load().end_seconds.max())))]
     return [segment]
+
+
+def get_covered_times(item: FeatureItem) -> tuple[Seconds, Seconds]:
+    """Return when each time step begins and ceases to be displayed, as in the lanes."""
+    starts, ends = get_step_times(item.features)
+    if not len(starts):
+        return starts, ends
+    return starts, StepCoverage(starts, ends, item.video.fps).ends
 
 
 def select_overlapping(ranges: Sequence[Segment], start: Fraction, end: Fraction) -> Iterator[Segment]:

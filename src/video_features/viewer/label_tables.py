@@ -24,11 +24,12 @@ from ..inputs.segment_tables import build_segment_table, is_missing_cell
 from ..inputs.tables.columns import find_column
 from ..inputs.tables.precut import may_be_precut
 from ..inputs.video_lists import iter_annotated_videos
-from ..media.timeline.segments import is_empty_range
+from ..media.timeline.segments import MAX_ROUNDING_SECONDS, is_empty_range
 from ..outputs.segments import SegmentRow, parse_cell
 from ..results.time_ranges import ROUNDING_TOLERANCE_SECONDS
 from ..settings.column_map import ColumnMap
 from ..storage.paths.locations import display_location
+from .extracted_ranges import TIME_DECIMALS
 from .folder_contents import FolderContents
 from .inspection import get_video_seconds
 from .outdated_spans import get_content_version
@@ -91,6 +92,7 @@ class LabelTable:
         self.label_counts = Counter[str]()  # in both label columns of those rows
         self._problem = ""
         self._hint = ""
+        self._num_reversed = 0
         self._is_checked = False
         # Detecting precut clips opens every video. In a large folder, the saved durations show later if it is needed.
         self._defers_precut = not contents.is_complete and os.path.isfile(file)  # noqa: PTH113  # or a URL or a pipe
@@ -113,7 +115,8 @@ class LabelTable:
             used_columns={"labels": candidates},
         )
         table = build_segment_table(list(entries), self._column_map)
-        self.rows = dict(enumerate(row for row in table if not is_empty_range(row.start_seconds, row.end_seconds)))
+        self.rows = dict(enumerate(row for row in table if not _is_reversed(row)))
+        self._num_reversed = len(table) - len(self.rows)
         known = (*LABEL_COLUMNS, *CONFIDENCE_COLUMNS, "true_label")
         names = {name: column for name in known if (column := find_column(table.columns, name))}
         label_column = next((names[name] for name in candidates if name in names), "")
@@ -179,7 +182,11 @@ class LabelTable:
 
     def _may_have_precut_clips(self, contents: FolderContents) -> bool:
         firsts = ((self.rows[rows[0]], contents.videos[id]) for id, rows in self._by_video.items())
-        return any(may_be_precut(row.to_video().segment, video.seconds) for row, video in firsts if row.start_seconds)
+        return any(
+            may_be_precut(row.to_video().segment, video.seconds)
+            for row, video in firsts
+            if row.start_seconds and not is_empty_range(row.start_seconds, row.end_seconds)
+        )
 
     def summarize(self, ranks: Mapping[str, int], video_id: int | None = None) -> JsonObject:
         """Return the number of rows per label and per confusion, most frequent first, and each video's labels."""
@@ -192,12 +199,10 @@ class LabelTable:
             for label, count in Counter(pair[position] for pair in totals.elements() if pair[position]).most_common():
                 color, rank = self._colors[label], ranks.get(label)
                 columns[column].append({"label": label, "count": count, "color": color, "rank": rank})
-        num_hidden = len(self.rows) - totals.total() if video_id is None else 0
-        hidden = f"Not counted: {pluralize(num_hidden, 'row')} of videos without saved features." if num_hidden else ""
         return {
             "title": self.title,
             "rows": totals.total(),
-            "problem": self._problem or hidden,
+            "problem": self._problem or (self._describe_uncounted(totals.total()) if video_id is None else ""),
             "hint": self._hint,
             "columns": columns,
             "confusions": [
@@ -205,6 +210,14 @@ class LabelTable:
             ],
             "videos": {id: list(dict.fromkeys(video_pairs)) for id, video_pairs in pairs.items()},
         }
+
+    def _describe_uncounted(self, num_counted: int) -> str:
+        counts = {
+            "of videos without saved features": len(self.rows) - num_counted,
+            "whose end is before the start": self._num_reversed,
+        }
+        parts = [f"{pluralize(count, 'row')} {reason}" for reason, count in counts.items() if count]
+        return f"Not counted: {', and '.join(parts)}." if parts else ""
 
     def list_mistakes(self, contents: FolderContents, true_label: str | None, label: str | None) -> list[JsonObject]:
         """Return the wrongly labeled rows in the form of search hits. None matches any label."""
@@ -245,7 +258,7 @@ class LabelTable:
         return rows
 
     def _describe_mistake(self, video: VideoItem, row: int) -> JsonObject:
-        start, end = self._get_range(row, get_video_seconds(video))
+        start, end = self._get_range(row, video, get_video_seconds(video))
         middle = round((start + video.limit_end(start, end)) / 2, 3)
         name = escape_unprintable(video.name)
         return {"video": video.id, "name": name, "start": start, "end": end, "best": middle, "alike": []}
@@ -263,7 +276,7 @@ class LabelTable:
         scenes = []
         latest: dict[Hashable, Scene] = {}
         for row in self._sort_by_time(rows):
-            start, end = self._get_range(row, video_seconds)
+            start, end = self._get_range(row, video, video_seconds)
             row_key = key(self._pairs[row])
             scene = latest.get(row_key) if row_key else None
             if scene is not None and start <= scene.end + ROUNDING_TOLERANCE_SECONDS:
@@ -274,13 +287,14 @@ class LabelTable:
                 scenes.append(latest[row_key])
         return scenes
 
-    def label_points(self, points: Sequence[Sequence[Any]], column: str) -> list[str]:
+    def label_points(self, contents: FolderContents, points: Sequence[Sequence[Any]], column: str) -> list[str]:
         """Return the label at each (video id, seconds, …), or "". Of overlapping rows, the tightest one counts."""
         position = LabelPair._fields.index(column)
         labels = []
         for video_id, video_points in groupby(points, lambda point: point[0]):
             rows = [row for row in self._by_video.get(video_id, []) if self._pairs[row][position]]
-            starts, ends = np.reshape([self._get_range(row, math.inf) for row in rows], (-1, 2)).round(3).T
+            ranges = [self._get_range(row, contents.get_video(video_id), math.inf) for row in rows]
+            starts, ends = np.reshape(ranges, (-1, 2)).round(3).T
             for _, seconds, *_ in video_points:
                 covering = np.flatnonzero((starts <= seconds) & (seconds < ends))
                 reach = np.maximum(seconds - starts[covering], ends[covering] - seconds)
@@ -296,7 +310,7 @@ class LabelTable:
         video_seconds = get_video_seconds(video)
         ranges = []
         for row in rows:
-            start, end = self._get_range(row, video_seconds)
+            start, end = self._get_range(row, video, video_seconds)
             true_label, label = self._pairs[row]
             bar = {"start": start, "end": end, "label": label, "color": self._colors.get(label, len(self._colors))}
             bar["details"] = ", ".join(self._list_details(row, [self._columns.label]))
@@ -324,9 +338,12 @@ class LabelTable:
     def _sort_by_time(self, rows: Iterable[int]) -> list[int]:
         return sorted(rows, key=lambda row: self.rows[row].start_seconds or 0)
 
-    def _get_range(self, number: int, video_seconds: float) -> tuple[float, float]:
+    def _get_range(self, number: int, video: VideoItem, video_seconds: float) -> tuple[float, float]:
         row = self.rows[number]
-        return row.start_seconds or 0, video_seconds if row.end_seconds is None else row.end_seconds
+        start, end = row.start_seconds or 0, video_seconds
+        if row.end_seconds is not None:
+            start, end = video.extend_instant(start, row.end_seconds)
+        return round(start, TIME_DECIMALS), round(end, TIME_DECIMALS)
 
     def _list_details(self, number: int, omitted: Sequence[str]) -> list[str]:
         row = self.rows[number]
@@ -344,6 +361,10 @@ class LabelTable:
         if column in self._columns or column in LABEL_COLUMNS:
             return row.written_as.get(column, str(value))
         return str(round(value, 3) if isinstance(value, float) else value)
+
+
+def _is_reversed(row: SegmentRow) -> bool:
+    return row.end_seconds is not None and (row.start_seconds or 0) - row.end_seconds > MAX_ROUNDING_SECONDS
 
 
 def name_tables(files: Sequence[str | os.PathLike[str]]) -> list[str]:

@@ -18,19 +18,21 @@ import numpy.typing as npt
 
 from .._utils.hints import EXTRACT, render
 from ..analysis.search.folder_items import FeatureItem, VideoItem
-from ..analysis.search.indexed_output import get_step_times
 from ..analysis.search.search_index import IndexSnapshot
 from ..errors import MediaError, OutputError, SettingsError, VideoFeaturesError, escape_unprintable
 from ..messages import Message
 from ..model_info.feature_traits import get_traits
 from ..results.class_names import shorten_class_names
+from ..results.flow_image import compute_full_scale
 from ..results.lanes import Lane, Palette
+from ..results.step_coverage import StepCoverage
 from ..results.transcript import get_words, restore_spacing, split_sentences
 from ..results.vectors import is_flow
 from ..settings.column_map import parse_column_map
 from ..storage.atomic_write import short_hash
-from ..storage.paths.locations import display_location, is_remote
+from ..storage.paths.locations import display_location, get_address, is_remote
 from .detections import Detections, find_first_detection
+from .extracted_ranges import TIME_DECIMALS, get_covered_times, list_requested_ranges
 from .folder_contents import FolderContents, FolderWatcher
 from .inspection import get_file_version, get_video_seconds
 from .label_tables import LabelTable, name_tables, rank_labels
@@ -45,7 +47,7 @@ from .overview import (
     spans_in_region,
 )
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
-from .thumbnails import has_audio_name, is_audio_file, video_has_audio
+from .thumbnails import guess_is_audio, is_audio_file, video_has_audio
 from .transcoding import is_played_as_original
 
 log = logging.getLogger(__name__)
@@ -99,6 +101,7 @@ class ViewerApi:
             "problem": contents.problem,
             "is_whole": contents.is_complete,
             "folder": escape_unprintable(display_location(contents.root)),
+            "folder_key": short_hash(get_address(str(contents.root)), 8),
             "videos": [{**video_summary(video), "path": path} for video, path in paths],
             "tables": [table.title for table in self._tables],
             "searchable": [{"id": item.id, "title": title} for item, title in _name_spaces(contents).values()],
@@ -139,7 +142,7 @@ class ViewerApi:
         if snapshot := index.snapshot:
             response |= self._overview(snapshot)
             if column is not None:
-                response["point_labels"] = self.get_table(table).label_points(response["points"], column)
+                response["point_labels"] = self.get_table(table).label_points(self.contents, response["points"], column)
         return response
 
     def duplicates(self, feature_id: int, *, refresh: bool) -> JsonObject:
@@ -190,17 +193,17 @@ class ViewerApi:
         except OutputError as error:
             return {"sentences": [], "problem": render(error)}
         pieces = restore_spacing(get_words(speech))
-        words = list(zip(_to_list(speech.start_seconds), _to_list(speech.end_seconds), pieces, strict=True))
+        words = list(zip(_to_times(speech.start_seconds), _to_times(speech.end_seconds), pieces, strict=True))
         return {"sentences": [[words[index] for index in sentence.words] for sentence in split_sentences(speech)]}
 
     def texts(self, feature_id: int) -> JsonObject:
         """Return a model's texts, such as captions, as a list of [start, end, text]. `problem` says why it is empty."""
+        item = self.contents.get_features(feature_id)
         try:
-            features = self.contents.get_features(feature_id).features
+            starts, ends = map(_to_times, get_covered_times(item))
         except OutputError as error:
             return {"steps": [], "problem": render(error)}
-        starts, ends = _to_list(features.start_seconds), _to_list(features.end_seconds)
-        return {"steps": list(zip(starts, ends, get_words(features), strict=True))}
+        return {"steps": list(zip(starts, ends, get_words(item.features), strict=True))}
 
     def palettes(self, item: FeatureItem) -> dict[str, Palette]:
         """Return the lane palettes by array key, which all videos of an embedding space share.
@@ -245,19 +248,20 @@ class ViewerApi:
         matrix = np.nan_to_num(matrix, nan=1)
         low = float(matrix.min())
         levels = np.rint(255 * ((matrix - low) / max(1 - low, 1e-6)).clip(0, 1))
-        return {"edges": _to_list(edges), "gaps": gaps, "low": low, "alike": _to_base64(levels.astype(np.uint8))}
+        return {"edges": _to_times(edges), "gaps": gaps, "low": low, "alike": _to_base64(levels.astype(np.uint8))}
 
     def flow_at(self, feature_id: int, seconds: float) -> npt.NDArray[np.floating[Any]]:
-        """Return the optical flow field (2, H, W) of the nearest step that covers a time, or else of the nearest."""
+        """Return the optical flow field (2, H, W) from the frame at a time to the next frame.
+
+        Frame pairs overlap, so this is the last one that has started.
+        """
         item = self.contents.get_features(feature_id)
-        features = item.features
-        for values in features.values.values():
-            if is_flow(values.shape, features.record.get("settings")) and len(values):
-                starts, ends = get_step_times(features)
-                is_elsewhere = (seconds < starts) | (seconds >= ends)
-                distances = np.abs((starts + ends) / 2 - seconds)
-                return np.asarray(values[int(np.lexsort((distances, is_elsewhere))[0])])
-        raise OutputError(f"{item.title} has no optical flow")
+        flow = _find_flow(item)
+        if flow is None:
+            raise OutputError(f"{item.title} has no optical flow")
+        starts, ends = (times.round(TIME_DECIMALS) for times in get_covered_times(item))
+        covers = (starts <= seconds) & (seconds < ends)
+        return np.asarray(flow[int(np.lexsort((np.abs(seconds - starts), ~covers))[0])])
 
 
 def video_summary(video: VideoItem) -> JsonObject:
@@ -271,7 +275,7 @@ def video_summary(video: VideoItem) -> JsonObject:
         "seconds": round(video.seconds, 3),
         "has_duration": video.has_duration,
         "has_pictures": video.path is not None or is_remote(video.location),
-        "is_audio": has_audio_name(video),
+        "is_audio": guess_is_audio(video),
         "is_missing": video.is_missing,
         "titles": sorted({escape_unprintable(item.model_title) for item in video.features}),
         "failures": {label: render(reason, EXTRACT) for label, reason in video.failures.items()},
@@ -287,9 +291,25 @@ def lanes_payload(
     title = escape_unprintable(item.title)
     header = {"id": item.id, "title": title, "is_searchable": item.has_embeddings}
     try:
-        return {**header, "lanes": [_lane_payload(lane) for lane in item.lanes.build(bins, start, end, palettes)]}
+        lanes = [_lane_payload(lane) for lane in item.lanes.build(bins, start, end, palettes)]
+        return {**header, "lanes": lanes, "flow": _flow_payload(item)}
     except (VideoFeaturesError, ValueError) as error:
         return {**header, "lanes": [], "problem": render(error)}
+
+
+def _find_flow(item: FeatureItem) -> npt.NDArray[np.floating[Any]] | None:
+    settings = item.features.record.get("settings")
+    arrays = item.features.values.values()
+    return next((values for values in arrays if is_flow(values.shape, settings) and len(values)), None)
+
+
+def _flow_payload(item: FeatureItem) -> JsonObject | None:
+    """Return the magnitude that is drawn in full color, and the time ranges that have flow, if any."""
+    flow = _find_flow(item)
+    if flow is None:
+        return None
+    bins = StepCoverage(*get_covered_times(item), item.video.fps).divide(LANE_BINS)
+    return {"full_scale": compute_full_scale(*flow.shape[2:]), "ranges": _to_times(bins.list_covered_ranges())}
 
 
 def _list_relative_paths(videos: Iterable[VideoItem]) -> list[str]:
@@ -343,8 +363,10 @@ def _class_payload(total: ClassTotal, name: str) -> JsonObject:
 def _feature_summary(item: FeatureItem, space_title: str | None) -> JsonObject:
     """Return a feature's item in the details of a video. Settings that are unset or off are omitted."""
     num_steps = first_detection = None
+    ranges = []
     with suppress(OutputError):  # `lanes_payload` reports this error
         num_steps = item.num_steps
+        ranges = [[float(part.start), float(part.end or sys.float_info.max)] for part in list_requested_ranges(item)]
         first_detection = find_first_detection(item) if item.detection_keys else None
     recorded = item.metadata.provenance.concise_settings if item.metadata else {}
     settings = {name: value for name, value in recorded.items() if value not in (None, False, "", [])}
@@ -355,6 +377,7 @@ def _feature_summary(item: FeatureItem, space_title: str | None) -> JsonObject:
         "is_visual": item.is_visual,
         "version": item.version,
         "rows": num_steps,
+        "ranges": ranges,
         "settings": settings,
         "is_transcript": get_traits(item.output.feature).finds_words,
         "has_captions": item.has_captions,
@@ -368,7 +391,7 @@ def _lane_payload(lane: Lane) -> JsonObject:
     names = shorten_class_names(lane.curves)
     return {
         "key": lane.key,
-        "edges": _to_list(lane.edges),
+        "edges": _to_times(lane.edges),
         "colours": None if lane.colors is None else _to_base64(lane.colors),  # RGB bytes for each bin
         "curves": [_curve_payload(label, names[label], curve) for label, curve in lane.curves.items()],
         "unit": lane.unit,
@@ -397,8 +420,12 @@ def _playback_payload(video: VideoItem) -> dict[str, str]:
     return {"playing": "", "problem": f"The video is {where}."}
 
 
-def _to_list(array: npt.NDArray[np.floating[Any]]) -> list[float]:
-    return np.nan_to_num(array).astype(np.float64).round(4).tolist()  # JSON has no NaN
+def _to_list(array: npt.NDArray[np.floating[Any]], decimals: int = 4) -> list[float]:
+    return np.nan_to_num(array).astype(np.float64).round(decimals).tolist()  # JSON has no NaN
+
+
+def _to_times(seconds: npt.NDArray[np.floating[Any]]) -> list[float]:
+    return _to_list(seconds, TIME_DECIMALS)
 
 
 def _to_base64(array: npt.NDArray[np.uint8]) -> str:

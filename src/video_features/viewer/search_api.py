@@ -25,8 +25,10 @@ from ..media.video_spec import Video
 from ..outputs.readers.index import OutputIndex
 from ..results.class_names import shorten_class_names
 from ..results.step_coverage import StepCoverage
+from ..results.time_ranges import ROUNDING_TOLERANCE_SECONDS
 from ..results.vectors import BOX, Vectors, l2_normalize, to_vectors
 from ..storage.paths.locations import Location
+from .extracted_ranges import TIME_DECIMALS, get_covered_times, list_requested_ranges
 from .folder_contents import FolderWatcher
 from .outdated_spans import get_content_version
 from .unsearched import describe_unsearched, describe_unsearched_texts
@@ -45,6 +47,16 @@ JsonObject = dict[str, Any]
 class RankedHit(NamedTuple):
     rank: int  # from 1, as in `search`
     hit: SearchHit
+
+
+class NearbyStep(NamedTuple):
+    """A time step near a moment. The nearest sorts first."""
+
+    is_elsewhere: bool  # whether it covers none of the moment
+    distance: float  # seconds
+    start: float
+    end: float
+    middle: float
 
 
 class SearchApi:
@@ -216,15 +228,23 @@ def _similarity_results_payload(
 def _embed_step_query(item: FeatureItem, step: int) -> Vectors:
     """Return the saved embedding of one time step, such as a box."""
     item.check_step(step)
-    key = item.searched_key
-    (vector,) = l2_normalize(to_vectors(item.features, key, slice(step, step + 1)))
+    vector = _read_step(item, step)
     if not vector.any():
-        raise SettingsError(f"time step {step} has no embedding: its {key} is zero or NaN")
+        raise SettingsError(f"time step {step} has no embedding: its {item.searched_key} is zero or NaN")
+    return vector
+
+
+def _read_step(item: FeatureItem, step: int) -> Vectors:
+    """Return a time step's unit vector, or zeros if it has no embedding."""
+    (vector,) = l2_normalize(to_vectors(item.features, item.searched_key, slice(step, step + 1)))
     return vector
 
 
 def _embed_moment_query(root: Location, item: FeatureItem, start: float, end: float) -> tuple[Vectors, list[str]]:
-    """Return the query of `search --like` for a frame or a time range of an output's video, and any warning."""
+    """Return the query of `search --like` for a frame or a time range of an output's video, and any warning.
+
+    A moment that was extracted, but has no embedding of its own, gets that of the nearest time step.
+    """
     parts = [other for other in item.video.features if other.space == item.space]  # one per extracted time range
     index = OutputIndex(root, [part.output for part in parts])
 
@@ -232,26 +252,41 @@ def _embed_moment_query(root: Location, item: FeatureItem, start: float, end: fl
         video = Video(index.videos[0].path, start, end if end != start else start + INSTANT_SECONDS)
         return queries.compute_query_vectors(index, item, [MomentQuery(item.video.name, video)])[0]
 
-    last_step = _find_step_before_leftover(parts, start) if start == end else None
-    if last_step is None:
+    try:
         return embed(start, end), []
-    start, end = last_step
-    middle = (start + end) / 2
-    warning = f"This frame has no embedding, so the query is the last one, from {start:.2f} s to {end:.2f} s."
-    return embed(middle, middle), [warning]
+    except SettingsError:
+        extracted = [part for part in parts if part.num_steps and _was_extracted(part, start, end)]
+        candidates = [step for part in extracted if (step := _find_nearest_step(part, start, end))]
+        if not candidates:
+            raise
+    nearest = min(candidates)
+    vector = embed(nearest.middle, nearest.middle)
+    if not nearest.is_elsewhere:
+        return vector, []
+    times = f"from {nearest.start:.2f} s to {nearest.end:.2f} s"
+    return vector, [f"This moment has no embedding, so the query is the nearest one, {times}."]
 
 
-def _find_step_before_leftover(parts: Sequence[FeatureItem], seconds: float) -> tuple[float, float] | None:
-    """Return the start and end of a video's last time step, if a time is among the frames that did not fill another."""
-    filled = [part for part in parts if part.num_steps]
-    if not filled:
-        return None
-    last_part = max(filled, key=lambda part: get_step_times(part.features)[1].max())
-    starts, ends = get_step_times(last_part.features)
-    start, end = float(starts[ends.argmax()]), float(ends.max())
-    segment = last_part.output.metadata.source.segment
-    was_read = segment is None or segment.end is None or seconds < segment.end
-    return (start, end) if was_read and end <= seconds < end + (end - start) else None
+def _was_extracted(item: FeatureItem, start: float, end: float) -> bool:
+    """Return whether an output was asked to read any of a time range."""
+    starts, ends = get_covered_times(item)
+    # Frames that do not fill another time step may follow the last one, whatever duration the video declares.
+    video_end = max(item.video.seconds, ends.max() + (ends - starts).max())
+    latest = end + ROUNDING_TOLERANCE_SECONDS
+    return any(part.start <= latest and start <= (part.end or video_end) for part in list_requested_ranges(item))
+
+
+def _find_nearest_step(item: FeatureItem, start: float, end: float) -> NearbyStep | None:
+    """Return the time step nearest to a time range, among those whose embedding is neither zero nor NaN."""
+    starts, ends = get_covered_times(item)
+    saved_ends = get_step_times(item.features)[1]
+    is_elsewhere = (starts > end) | (ends <= start)
+    distances = np.maximum(starts - end, start - ends)
+    for step in np.lexsort((distances, is_elsewhere)).tolist():
+        if _read_step(item, step).any():
+            middle = (starts[step] + saved_ends[step]) / 2
+            return NearbyStep(is_elsewhere[step], distances[step], starts[step], ends[step], float(middle))
+    return None
 
 
 def hit_payload(hit: SearchHit) -> JsonObject:
@@ -301,7 +336,7 @@ def _curve_payload(entry: IndexEntry, query: Vectors, max_bins: int) -> JsonObje
     return {
         "video": entry.video.id,
         "name": escape_unprintable(entry.video.name),
-        "edges": bins.edges.round(4).tolist(),
+        "edges": bins.edges.round(TIME_DECIMALS).tolist(),
         "scores": highest.astype(np.float64).round(4).tolist(),
         "gaps": np.flatnonzero(is_gap).tolist(),
     }

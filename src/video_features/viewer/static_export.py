@@ -39,8 +39,16 @@ RESPONSES_PREFIX = "window.savedAnswers = "
 RESPONSES_TAG = f'<script src="{RESPONSES_FILE}"></script>'
 PAGE_FILE, VIDEO_FILE, STRIP_FILE = "index.html", "video.mp4", "strip.jpg"
 MEDIA_FILES = (VIDEO_FILE, STRIP_FILE, "video.webm", "preview.mp4")  # older exports may have the last two
-# A POSIX or Windows path from the root or the home folder, at the start of a text or a word.
-ABSOLUTE_PATH = re.compile(r"""(?<![^\s"'=(\[])(?:file://|~|[A-Za-z]:)?[/\\](?!\s)(?:[^/\\,\n]*[/\\])+""")
+# The folders of a POSIX or Windows path from the root or the home folder.
+ABSOLUTE_PATH = re.compile(
+    r"""
+    (?<![^\s"'=(\[])                                # at the start of a text or a word
+    (?!/[^/\\,\n]*/[.,;:!?)\]"']*(?:\s|$))          # unlike /kat/, a path continues after its second slash
+    (?:file://|~|[A-Za-z]:)?[/\\]
+    (?:(?!\s)[^/\\,\n]*(?<!\s)[/\\])+               # a name may have spaces, but not at its ends
+    """,
+    re.VERBOSE,
+)
 PATH_KEYS = {"title", "space_title", "titles", "settings", "unusable", "problem", "details", "other_details"}
 EXPORT_LANE_BINS = 20_000  # high, because there is no server to fetch details from when zooming in
 

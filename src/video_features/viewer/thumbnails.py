@@ -24,7 +24,7 @@ from ..media import RGB, open_source
 from ..media.file_kinds import AUDIO_SUFFIXES, RARE_AUDIO_SUFFIXES
 from ..media.seeking.range_readers import read_frame_at
 from ..media.timeline.segments import Segment
-from ..results.flow_image import flow_to_image
+from ..results.flow_image import draw_flow_key, flow_to_image
 from ..results.lanes import Palette
 from ..results.plot import MAX_PLOT_BINS, draw_lanes
 from ..results.vectors import BOX
@@ -34,6 +34,7 @@ from .transcoding import IMAGE_FOLDER_FPS, has_only_audio
 JPEG_QUALITY = 80
 FRAME_HEIGHT, FLOW_HEIGHT, STRIP_HEIGHT = 180, 270, 72
 STRIP_FRAMES = 6
+FLOW_KEY_RADIUS = 64
 
 
 def render_frame(video: VideoItem, seconds: float) -> bytes:
@@ -67,6 +68,13 @@ def render_flow(flow: npt.NDArray[np.floating]) -> bytes:
     return _to_jpeg(_resize(flow_to_image(flow), FLOW_HEIGHT))
 
 
+def render_flow_key() -> bytes:
+    """Return the color wheel of `render_flow`, as PNG."""
+    file = io.BytesIO()
+    Image.fromarray(draw_flow_key(FLOW_KEY_RADIUS)).save(file, "PNG")
+    return file.getvalue()
+
+
 def render_lanes(item: FeatureItem, palettes: dict[str, Palette], format: str) -> bytes:
     """Plot the lanes of a feature as `svg` or `png`. Raises ValueError if there is nothing to draw."""
     try:
@@ -87,9 +95,11 @@ def video_has_audio(video: VideoItem) -> bool | None:
     return None if video.path is None else _probe_audio(video.location, get_file_version(video))
 
 
-def has_audio_name(video: VideoItem) -> bool:
-    """Guess the result of `is_audio_file` from the file's name, since a listing cannot open every file."""
-    return video.location.lower().endswith((*AUDIO_SUFFIXES, *RARE_AUDIO_SUFFIXES)) and not _has_visual_features(video)
+def guess_is_audio(video: VideoItem) -> bool | None:
+    """Like `is_audio_file`, for a listing, which cannot open every file. None if only the file can tell."""
+    if _has_visual_features(video):
+        return False
+    return True if video.location.lower().endswith((*AUDIO_SUFFIXES, *RARE_AUDIO_SUFFIXES)) else None
 
 
 def is_audio_file(video: VideoItem) -> bool:

@@ -43,6 +43,19 @@ def render_edls(rows: Iterable[SegmentRow]) -> list[bytes]:
     return files
 
 
+def group_by_frame_rate(rows: Sequence[SegmentRow]) -> dict[float, list[SegmentRow]]:
+    """Return the rows of each EDL, by its first video's frame rate. Rows without a rate join the first EDL."""
+    edits = to_edits(rows)
+    default_fps = next((edit.fps for edit in edits if edit.fps), DEFAULT_FPS)
+    first_rates: dict[int, float] = {}  # by timecode rate
+    groups: dict[float, list[SegmentRow]] = {}
+    for row, edit in zip(rows, edits, strict=True):
+        fps = edit.fps or default_fps
+        first_fps = first_rates.setdefault(_to_timecode_fps(fps), fps)
+        groups.setdefault(first_fps, []).append(row)
+    return groups
+
+
 def _to_timecode_fps(fps: float) -> int:
     return max(1, round(fps))
 

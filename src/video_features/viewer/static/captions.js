@@ -1,18 +1,12 @@
 "use strict";
 
-const INSTANT_CAPTION_SECONDS = 1; // how long the text of a time step without a duration stays displayed
-
 /** The texts that models have saved for the time at the playhead, such as captions. */
 class Captions {
   steps = []; // {start, end, text, title}
   problems = [];
   seconds = 0;
-
-  constructor(videoSeconds) {
-    this.videoSeconds = videoSeconds || Infinity;
-    this.text = h("div", { class: "captions", tabindex: "0", role: "region", "aria-label": "Caption" });
-    this.element = h("div", { hidden: true }, h("div", { class: "heading" }, h("h2", {}, "Caption")), this.text);
-  }
+  text = h("div", { class: "captions", tabindex: "0", role: "region", "aria-label": "Caption" });
+  element = h("div", { hidden: true }, h("div", { class: "heading" }, h("h2", {}, "Caption")), this.text);
 
   /** Load the texts among a video's features. */
   async show(features) {
@@ -29,11 +23,10 @@ class Captions {
     this.follow(this.seconds);
   }
 
-  /** Show the texts at a time. A video that has ended keeps its last caption. */
+  /** Show the texts at a time. */
   follow(seconds) {
     this.seconds = seconds;
-    const now = Math.min(seconds + WORD_TOLERANCE, this.videoSeconds - LAST_FRAME_MARGIN);
-    const current = this.steps.filter(({ start, end, text }) => start <= now && now < (end > start ? end : start + INSTANT_CAPTION_SECONDS) && text.trim());
+    const current = this.steps.filter(({ start, end, text }) => isDuring(seconds, start, end) && text.trim());
     const isUnchanged = this.current?.length === current.length && current.every((step, index) => step === this.current[index]);
     if (isUnchanged) return; // keeps the text that the user has selected
     this.current = current;

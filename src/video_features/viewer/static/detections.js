@@ -1,6 +1,5 @@
 "use strict";
 
-const TIME_MARGIN = 0.0001; // seconds; after a seek, the player may report a slightly earlier time
 const KEYPOINT_RADIUS = 3; // pixels
 let areDetectionsShown = true; // in all videos
 
@@ -21,13 +20,13 @@ class DetectionSource {
   /** The detections at a time, as {feature, step, text, box, points}. Coordinates are fractions of the frame. */
   at(seconds) {
     const { start, end, steps = [], starts, ends, texts, boxes, keypoints } = this.loaded ?? {};
-    const isCovered = start <= seconds && seconds < end;
+    const isCovered = isDuring(seconds, start, end);
     const isRunningOut = seconds > (this.fetchedSeconds + end) / 2;
     if (!isCovered || isRunningOut) this.fetch(seconds);
     const isMeasured = (point) => !point.includes(null);
     const found = [];
     steps.forEach((step, k) => {
-      if (seconds < starts[k] || seconds >= ends[k]) return;
+      if (!isDuring(seconds, starts[k], ends[k])) return;
       const corners = boxes?.[k].every(isMeasured) ? boxes[k] : null;
       found.push({ feature: this.feature, step, text: texts?.[k], box: corners && boundingBox(corners), points: keypoints?.[k].filter(isMeasured) ?? [] });
     });
@@ -115,7 +114,7 @@ class DetectionOverlay {
 
   show(seconds) {
     this.seconds = seconds;
-    this.visible = areDetectionsShown ? this.sources.flatMap((source) => source.at(Math.max(0, seconds) + TIME_MARGIN)) : [];
+    this.visible = areDetectionsShown ? this.sources.flatMap((source) => source.at(seconds)) : [];
     const selected = this.visible.find(({ feature, step }) => feature.title === this.chosen?.title && step === this.chosen.step);
     const identify = (detection) => detection && `${detection.feature.id}:${detection.step}`;
     const hasSelectionChanged = identify(selected) !== identify(this.selected);

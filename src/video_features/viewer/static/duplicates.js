@@ -23,8 +23,14 @@ class DuplicatesPage {
     this.spaceTitle = title;
     this.content.replaceChildren(h("p", { class: "empty", role: "status" }, title ? "Searching for duplicates…" : "This run has no features with one embedding per time step."));
     if (!title) return;
-    let found = await fetchJson(`api/features/${feature}/duplicates?anew`); // long poll
-    while (!found.samples && title === this.spaceTitle) found = await fetchJson(`api/features/${feature}/duplicates`);
+    let found;
+    try {
+      found = await fetchJson(`api/features/${feature}/duplicates?anew`); // long poll
+      while (!found.samples && title === this.spaceTitle) found = await fetchJson(`api/features/${feature}/duplicates`);
+    } catch (error) {
+      if (title === this.spaceTitle) showFailure(this, error);
+      return;
+    }
     if (title !== this.spaceTitle) return;
     this.show(found);
     this.revision = found.revision;

@@ -51,7 +51,7 @@ class VideoList {
     this.about = h("p", { class: "faint" });
     this.items = new LazyList(h("ul", { class: exported ? "videos filmstrips" : "videos" }), (video) => videoItem(video, tables), ({ near, ...video }) => JSON.stringify(video));
     this.element = h("section", { class: "listing" },
-      h("div", { class: "heading" }, this.heading, tables.clear, !exported && h("button", { type: "button", onclick: () => this.exportList() }, "Export list")),
+      h("div", { class: "heading" }, this.heading, tables.clear, !exported && h("button", { type: "button", onclick: oncePerDoubleClick(() => this.exportList()) }, "Export list")),
       h("div", { class: "tools", hidden: Boolean(exported) }, this.text, this.state, h("span", { class: "tools" }, h("small", {}, "Duration (s)"), this.lengths), h("span", { class: "tools", role: "radiogroup", "aria-label": "Sort by" }, h("small", {}, "Sort by"), orders)),
       this.about, this.items.list, this.items.end);
   }
@@ -106,7 +106,7 @@ class VideoList {
     const classNames = new Map(classes.map(({ label, name }) => [label, name]));
     const [shortest, longest] = this.lengths.map((input) => input.valueAsNumber);
     const limitsDuration = !Number.isNaN(shortest) || !Number.isNaN(longest);
-    const roundLike = (seconds, limit) => (Number.isInteger(limit) ? Math.round(seconds) : seconds); // the cards show whole seconds
+    const roundLike = (seconds, limit) => (Number.isInteger(limit) ? Number(seconds.toFixed(countDurationDigits(seconds))) : seconds); // as on the cards
     const fitsDuration = ({ seconds }) => !limitsDuration || (seconds > 0 && !(roundLike(seconds, shortest) < shortest || roundLike(seconds, longest) > longest));
     const [text, hasState] = [foldText(this.text.value.trim()), STATES[this.state.value]];
     const hasFolders = run.videos.some((video) => video.folder !== run.videos[0].folder);
@@ -140,7 +140,7 @@ function videoItem(video, tables) {
   return h("li", {}, h("a", { href: exported ? videoUrl(video.name) : withOrigin(videoUrl(video.name), { list: "videos" }) },
     exported ? thumbnail(video, fileUrl(`strips/${video.id}.jpg`)) : new Scrubber(video).element,
     h("span", {},
-      h("span", { class: "name" }, video.name, h("small", {}, video.seconds ? formatTime(video.seconds, 0) : "")),
+      h("span", { class: "name" }, video.name, h("small", {}, video.seconds ? formatDuration(video.seconds) : "")),
       video.note && h("span", { class: "note" }, video.note),
       tables.createTags(video.pairs),
       h("span", { class: "tags" }, facts.filter(Boolean).map((fact) => h("span", {}, fact))), unfinished(video, "small"))));

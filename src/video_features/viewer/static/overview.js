@@ -59,7 +59,7 @@ class OverviewPage {
     this.duplicates.hidden = !run.searchable.length;
     this.list.update();
     this.panels.hidden = !run.searchable.length;
-    if (this.panels.hidden && this.corners) this.map.choose(null);
+    if (this.panels.hidden) this.clearRegion("The folder has no embeddings now");
     await this.tables.load().catch(showError); // before indexing for the map keeps the server busy
     while (run.is_whole && run.searchable.length && page === this) {
       const feature = byId("space").value;
@@ -73,10 +73,7 @@ class OverviewPage {
 
   show(feature, found) {
     const title = chosenSpace(); // unlike the id, it stays the same when a run adds videos
-    if (this.corners && (title !== this.spaceTitle || found.fitted !== this.fitted)) {
-      this.map.choose(null);
-      showMessage("The map has a new projection, so the selected region was cleared.");
-    }
+    if (title !== this.spaceTitle || found.fitted !== this.fitted) this.clearRegion("The map has a new projection");
     Object.assign(this, { feature, spaceTitle: title, fitted: found.fitted });
     this.map.show(found, title);
     this.list.update(found);
@@ -86,6 +83,12 @@ class OverviewPage {
     suggestClass(found.classes[0]?.name);
     const seconds = sum(found.classes.map((total) => total.seconds));
     this.classes.show(found.classes.map((total) => ({ ...total, share: total.seconds / seconds })));
+  }
+
+  clearRegion(cause) {
+    if (!this.corners) return;
+    this.map.choose(null);
+    showMessage(`${cause}, so the selected region was cleared.`);
   }
 
   /** List the segments between two corners of the map; null hides the list. */
@@ -136,14 +139,14 @@ function summary() {
   if (!run.is_whole) return `The first ${pluralize(run.videos.length, "video")}; still scanning…`;
   const seconds = sum(run.videos.map((video) => video.seconds));
   const count = (predicate, what) => run.videos.some(predicate) && `${run.videos.filter(predicate).length} ${what}`;
-  const counts = [pluralize(run.videos.length, "video"), seconds && formatTime(seconds, 0), count(hasFailed, "with failures"), count(isUnfinished, "unfinished")].filter(Boolean).join(", ");
+  const counts = [pluralize(run.videos.length, "video"), seconds && formatDuration(seconds), count(hasFailed, "with failures"), count(isUnfinished, "unfinished")].filter(Boolean).join(", ");
   return [counts, ...new Set(run.videos.flatMap((video) => video.titles))].join(" · ");
 }
 
 function classRow({ label, name, seconds, share, videos, best }) {
   return h("tr", {},
     h("td", {}, h("a", { href: `${searchUrl()}&class=${encodeURIComponent(label)}`, title: label }, name)),
-    h("td", {}, formatTime(seconds, seconds < 1 ? 1 : 0), " ", h("small", {}, `(${percent(share)})`)),
+    h("td", {}, formatDuration(seconds), " ", h("small", {}, `(${percent(share)})`)),
     h("td", {}, videos.toLocaleString("en")),
     h("td", {}, h("a", { href: hitUrl(best), title: `${best.name} ${formatTime(best.start)}` }, videoById.get(best.video)?.has_pictures && frameThumbnail(best.video, best.best), percent(best.score))));
 }

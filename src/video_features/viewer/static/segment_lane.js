@@ -83,7 +83,7 @@ class SegmentLane {
   }
 
   showValues(seconds) {
-    const here = this.ranges.filter(({ start, end }) => start <= seconds && seconds < end);
+    const here = this.ranges.filter(({ start, end }) => isDuring(seconds, start, end));
     if (this.shown === (this.shown = JSON.stringify(here))) return;
     const describe = ({ start, end, label, details, true_label: truth = "", other_details: otherDetails }) => [
       h("b", {}, label || (truth ? "no label" : formatRange(start, end))), " ", isMistake([truth, label]) && h("b", { class: "failure" }, "✗ wrong "), h("small", {}, otherDetails ?? details), " "];

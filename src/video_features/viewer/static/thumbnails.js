@@ -4,6 +4,7 @@
 // time, and only while visible, so that the player and the lanes never queue behind them.
 const MAX_CONCURRENT_LOADS = 2;
 const waitingImages = new Set();
+const sourceFinders = new WeakMap(); // see `queuedImage`
 let activeLoads = 0;
 
 const imageObserver = new IntersectionObserver((entries) => {
@@ -18,17 +19,22 @@ function loadImages() {
     if (!image.isConnected) continue;
     imageObserver.unobserve(image);
     activeLoads++;
-    image.onload = image.onerror = () => {
+    loadImage(image).finally(() => {
       activeLoads--;
       loadImages();
-    };
-    image.src = image.dataset.src;
+    });
   }
 }
 
-/** An image that is loaded through the queue. */
-function queuedImage(src, onerror) {
-  const image = h("img", { "data-src": src, alt: "", draggable: "false", onerror });
+async function loadImage(image) {
+  const src = await sourceFinders.get(image)(image);
+  if (src) await new Promise((resolve) => Object.assign(image, { onload: resolve, onerror: resolve, src }));
+}
+
+/** An image that is loaded through the queue. When its turn comes, `findSource` returns its URL, or nothing to skip it. */
+function queuedImage(findSource, onerror) {
+  const image = h("img", { alt: "", draggable: "false", onerror });
+  sourceFinders.set(image, findSource);
   imageObserver.observe(image);
   return image;
 }
@@ -39,7 +45,12 @@ function thumbnail(video, src) {
   if (video?.has_pictures === false) return placeholder(video.is_audio ? "File not found" : "Video not found");
   if (video?.is_audio) return placeholder("Audio");
   const unreadable = () => placeholder("No thumbnail");
-  return src ? queuedImage(src, (event) => event.target.replaceWith(unreadable())) : unreadable();
+  const findSource = async (image) => {
+    const isAudio = video?.is_audio === null && (await fetchJson(`api/videos/${video.id}/is-audio`).catch(() => false)); // its name does not tell
+    if (!isAudio) return src;
+    image.replaceWith(placeholder("Audio"));
+  };
+  return src ? queuedImage(findSource, (event) => event.target.replaceWith(unreadable())) : unreadable();
 }
 
 const frameUrl = (id, seconds) => `frames/${id}.jpg?seconds=${seconds}&version=${videoById.get(id)?.version}`;

@@ -1,7 +1,5 @@
 "use strict";
 
-const WORD_TOLERANCE = 0.002; // seconds; after a seek, the player may report a slightly earlier time
-
 /** The spoken words of a video. It marks the word at the playhead, and a click on a word seeks to it. */
 class Transcript {
   words = []; // {start, end, element}, in order
@@ -54,7 +52,7 @@ class Transcript {
     const previous = this.current;
     this.current = this.words[lastStartedBy(this.words, seconds)] ?? this.words[0];
     if (!this.current) return;
-    const isSpoken = this.current.start <= seconds + WORD_TOLERANCE && seconds < this.current.end;
+    const isSpoken = isDuring(seconds, this.current.start, this.current.end);
     if (previous !== this.current) previous?.element.removeAttribute("aria-current");
     this.current.element.ariaCurrent = isSpoken ? "time" : null;
     if (previous === this.current && !hasJumped) return;
@@ -87,7 +85,7 @@ function lastStartedBy(items, seconds) {
   let [low, high] = [0, items.length];
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (items[middle].start <= seconds + WORD_TOLERANCE) low = middle + 1;
+    if (items[middle].start <= seconds) low = middle + 1;
     else high = middle;
   }
   return low - 1;
