@@ -28,8 +28,9 @@ class DuplicatesPage {
       found = await fetchJson(`api/features/${feature}/duplicates?anew`); // long poll
       while (!found.samples && title === this.spaceTitle) found = await fetchJson(`api/features/${feature}/duplicates`);
     } catch (error) {
-      if (title === this.spaceTitle) showFailure(this, error);
-      return;
+      if (title !== this.spaceTitle) return;
+      this.spaceTitle = null; // the next update searches again
+      return this.content.replaceChildren(h("p", { class: "failure", role: "status" }, error.message), waysOut());
     }
     if (title !== this.spaceTitle) return;
     this.show(found);
