@@ -13,7 +13,7 @@ from pathlib import Path, PurePath
 from ..._utils.logs import log_and_ignore
 from ...errors import OutputError, SettingsError
 from ...media.sources.source_paths import source_exists
-from ...media.timeline.segments import Segment, is_empty_range
+from ...media.timeline.segments import MAX_ROUNDING_SECONDS, Segment, is_empty_range
 from ...model_info.feature_traits import get_traits
 from ...outputs.comparison.differences import get_kind
 from ...outputs.comparison.policies import SAME_SPACE
@@ -240,7 +240,7 @@ class VideoItem:
 
     def extend_instant(self, start: float, end: float) -> tuple[float, float]:
         """Return a time range that `cut` accepts: one without a duration lasts for one frame."""
-        if not is_empty_range(start, end):
+        if abs(end - start) > MAX_ROUNDING_SECONDS or not is_empty_range(start, end):
             return start, end
         duration = 1 / (self.fps or INSTANT_FPS)
         if self.seconds and start <= self.seconds + ROUNDING_TOLERANCE_SECONDS:
