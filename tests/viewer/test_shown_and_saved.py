@@ -324,11 +324,12 @@ def test_rows_without_a_duration_are_counted(open_page: Any, run: Path, tmp_path
         page.close()
 
 
-def test_reversed_row_is_named_as_not_counted(run: Path, tmp_path: Path) -> None:
-    (tmp_path / "labels.csv").write_text("path,start_seconds,end_seconds\n" + "a.mp4,0,1\n" * 100 + "a.mp4,3,2\n")
+def test_only_a_reversed_row_is_not_counted(run: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    (tmp_path / "labels.csv").write_text("path,start_seconds,end_seconds\n" + "a.mp4,1,1\n" * 100 + "a.mp4,3,2\n")
     with serving(run, segments=[tmp_path / "labels.csv"]) as served:
         (table,) = fetch(served, "api/tables")[1]
     assert (table["rows"], table["problem"]) == (100, "Not counted: 1 row whose end is before the start.")
+    assert caplog.messages == [f"{tmp_path / 'labels.csv'}: cannot use 1 row whose end is before the start: line 102"]
 
 
 @pytest.mark.parametrize("rate", ["10", "30000/1001"])

@@ -241,6 +241,7 @@ def iter_annotated_videos(
     column_map: Mapping[str, str] | str | None = None,
     named_columns: Collection[str] = (),
     used_columns: UsedColumns | None = None,
+    uses_instants: bool = False,
     *,
     refuses_unread_times: bool = False,
 ) -> Iterator[tuple[Video, TableRow]]:
@@ -258,6 +259,7 @@ def iter_annotated_videos(
         video_root,
         source_fps,
         allow_names=allow_names,
+        uses_instants=uses_instants,
         precut=precut,
         column_map=column_map,
         named_columns=named_columns,
@@ -380,6 +382,7 @@ class _ListReader:
         allow_names: Whether to accept a video's name or ID in place of a path, because the file will not be opened.
         named_columns: The columns that the command's options name, in any letter case. They are not unknown.
         pattern: Selects among the videos of a LeRobot dataset.
+        uses_instants: Whether the caller can use a row whose start equals its end, so that it needs no warning.
     """
 
     def __init__(
@@ -397,6 +400,7 @@ class _ListReader:
         named_columns: Collection[str] = (),
         used_columns: UsedColumns | None = None,
         pattern: str | None = None,
+        uses_instants: bool = False,
         warn: Callable[[str], None] = log.warning,
     ) -> None:
         self._file = file = name_table(source)
@@ -415,6 +419,7 @@ class _ListReader:
         self._named_columns = {name.casefold() for name in (*named_columns, *self.fields)}
         self.has_root = video_root is not None
         self._precut = precut
+        self._uses_instants = uses_instants
         fps = parse_cell_fps(source_fps)
         if source_fps is not None and fps is None:
             raise SettingsError(
@@ -479,7 +484,7 @@ class _ListReader:
         for entry in entries:
             if has_reversed_range(entry.video):
                 reversed_places.append(entry.row.place)
-            elif has_empty_range(entry.video):
+            elif has_empty_range(entry.video) and not self._uses_instants:
                 count += 1
                 first_place = first_place or entry.row.place
             yield entry

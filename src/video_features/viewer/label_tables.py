@@ -113,6 +113,7 @@ class LabelTable:
             precut=precut,
             column_map=self._column_map,
             used_columns={"labels": candidates},
+            uses_instants=True,
         )
         table = build_segment_table(list(entries), self._column_map)
         self.rows = dict(enumerate(row for row in table if not _is_reversed(row)))
