@@ -162,7 +162,7 @@ def check_one_frame(page: Any) -> int:
 
 @pytest.mark.parametrize(("rate", "is_exported"), [("10", False), ("30000/1001", True)])
 def test_all_parts_show_the_displayed_frame(rate: str, is_exported: bool, open_page: Any, tmp_path: Path) -> None:
-    out = extract_numbered(tmp_path, rate, num_frames=60, with_boxes=True)
+    out = extract_numbered(tmp_path, rate, range(60), with_boxes=True)
     with serving_export(export_viewer(out, tmp_path / "page")) if is_exported else serving(out) as url:
         page = open_page(f"{url}#/videos/a.mp4?t=0&state=paused")
         player = wait_for_player(page)

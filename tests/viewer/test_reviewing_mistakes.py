@@ -109,6 +109,15 @@ def test_lane_has_one_bar_for_adjacent_rows_with_one_label(run: Path, tmp_path: 
     assert lane["mistakes"] == [[0, 1], [1.5, 2.5]] and len(lane["ranges"]) == 8
 
 
+def test_rows_of_single_frames_neither_overlap_nor_leave_gaps(tmp_path: Path) -> None:
+    """At 30 fps, the times of the frames are rounded down and up in turn."""
+    write_features(tmp_path / "out", tmp_path / "a.mp4", "net", np.eye(2), fps=30)
+    rows = [f"a.mp4,{seconds},{seconds},{seconds} s" for seconds in (0.033, 0.067, 0.1, 1)]
+    with serving(tmp_path / "out", segments=[write_table(tmp_path, rows, "path,start,end,label")]) as url:
+        bars = [(bar["start"], bar["end"], bar["layer"]) for bar in fetch_lane(url)["bars"]]
+    assert bars == [(0.033, 0.067, 0), (0.067, 0.1, 0), (0.1, 0.133333, 0), (1, 1.033333, 0)]
+
+
 def test_rows_without_labels_stay_apart(run: Path, tmp_path: Path) -> None:
     shots = write_table(tmp_path, ["a.mp4,0,1", "a.mp4,1,4"], "path,start_seconds,end_seconds")
     with serving(run, segments=[shots]) as url:

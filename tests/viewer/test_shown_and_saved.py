@@ -332,9 +332,13 @@ def test_only_a_reversed_row_is_not_counted(run: Path, tmp_path: Path, caplog: p
     assert caplog.messages == [f"{tmp_path / 'labels.csv'}: cannot use 1 row whose end is before the start: line 102"]
 
 
-@pytest.mark.parametrize("rate", ["10", "30000/1001"])
-def test_saved_hits_without_a_duration_are_cut_to_one_frame(rate: str, open_page: Any, tmp_path: Path) -> None:
-    out = extract_numbered(tmp_path, rate, num_frames=6)
+@pytest.mark.parametrize(
+    ("rate", "frames"), [("30000/1001", [0, 1, 2, 3, 4, 5]), ("30", [0, 1, 2, 9, 18, 19])], ids=["constant", "variable"]
+)
+def test_saved_hits_without_a_duration_are_cut_to_one_frame(
+    rate: str, frames: list[int], open_page: Any, tmp_path: Path
+) -> None:
+    out = extract_numbered(tmp_path, rate, frames)
     with serving(out) as served:
         search_for(page := open_page(served), "frame")
         download(page, page.locator(".said").get_by_role("button", name="CSV"), tmp_path / "viewer.csv")
@@ -345,7 +349,7 @@ def test_saved_hits_without_a_duration_are_cut_to_one_frame(rate: str, open_page
         for clip in cut(tmp_path / f"{name}.csv", output=tmp_path / name, progress=False):
             with av.open(str(clip.file)) as container:
                 numbers.append([read_number(frame.to_image()) for frame in container.decode(video=0)])
-        assert numbers == [[0], [1], [2], [3], [4], [5]]
+        assert numbers == [[frame] for frame in frames]
     for hit in search(out, said="frame"):  # as an example, each hit finds only itself
         best, second = search(out, like=hit, merge=False, top=2)
         assert (best.start_seconds, best.score, second.score) == (hit.start_seconds, 1, 0)

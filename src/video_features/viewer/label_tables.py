@@ -89,6 +89,7 @@ class LabelTable:
         self._lock = threading.Lock()
         self._matched_videos: list[tuple[int, str, int]] = []
         self._by_video: dict[int, list[int]] = {}  # row numbers, by video id
+        self._instants: dict[int, list[float]] = {}  # the sorted times of the rows without a duration, likewise
         self.label_counts = Counter[str]()  # in both label columns of those rows
         self._problem = ""
         self._hint = ""
@@ -177,6 +178,7 @@ class LabelTable:
             if len(ids[row.path]) == 1:  # a running extraction can make a name ambiguous
                 (video_id,) = ids[row.path]
                 by_video[video_id].append(number)
+        self._instants = {id: _list_instants(self.rows[row] for row in rows) for id, rows in by_video.items()}
         self._by_video = by_video
         pairs = (self._pairs[row] for rows in by_video.values() for row in rows)
         self.label_counts = Counter(label for pair in pairs for label in pair if label)
@@ -343,7 +345,7 @@ class LabelTable:
         row = self.rows[number]
         start, end = row.start_seconds or 0, video_seconds
         if row.end_seconds is not None:
-            start, end = video.extend_instant(start, row.end_seconds)
+            start, end = video.extend_instant(start, row.end_seconds, self._instants.get(video.id, ()))
         return round(start, TIME_DECIMALS), round(end, TIME_DECIMALS)
 
     def _list_details(self, number: int, omitted: Sequence[str]) -> list[str]:
@@ -362,6 +364,10 @@ class LabelTable:
         if column in self._columns or column in LABEL_COLUMNS:
             return row.written_as.get(column, str(value))
         return str(round(value, 3) if isinstance(value, float) else value)
+
+
+def _list_instants(rows: Iterable[SegmentRow]) -> list[float]:
+    return sorted(row.start_seconds or 0 for row in rows if is_empty_range(row.start_seconds, row.end_seconds))
 
 
 def _is_reversed(row: SegmentRow) -> bool:

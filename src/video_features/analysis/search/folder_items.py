@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Hashable, Iterable, Iterator
+from bisect import bisect_right
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
 from itertools import chain
@@ -165,6 +166,15 @@ class FeatureItem:
         """The builder of the timeline lanes. Raises OutputError, or ValueError if there is nothing to draw."""
         return LaneBuilder(self.features)
 
+    @cached_property
+    def instant_seconds(self) -> list[float]:
+        """The sorted times of the steps without a duration, which only a `VideoModel` saves."""
+        if self.metadata and self.metadata.is_from_video_model:
+            with log_and_ignore(OutputError, log, "Cannot read the times of %s", self.title):
+                features = self.output.load()
+                return sorted(set(features.start_seconds[features.start_seconds == features.end_seconds].tolist()))
+        return []
+
     def get_frame_seconds(self, start: float, end: float) -> float:
         """Return the time of the frame that represents a time step.
 
@@ -238,14 +248,23 @@ class VideoItem:
         """Clamp the end of a time range to the video's duration. The last time step may extend beyond the video."""
         return min(end, self.seconds) if start < self.seconds else end
 
-    def extend_instant(self, start: float, end: float) -> tuple[float, float]:
-        """Return a time range that `cut` accepts: one without a duration lasts for one frame."""
+    def extend_instant(self, start: float, end: float, instants: Sequence[float] = ()) -> tuple[float, float]:
+        """Return a time range that `cut` accepts: one without a duration lasts for one frame.
+
+        `fps` is only an average, so the range ends early at the next of the sorted `instants`, or of the saved ones.
+        """
         if abs(end - start) > MAX_ROUNDING_SECONDS or not is_empty_range(start, end):
             return start, end
         duration = 1 / (self.fps or INSTANT_FPS)
-        if self.seconds and start <= self.seconds + ROUNDING_TOLERANCE_SECONDS:
-            start = max(0, min(start, self.seconds - duration))  # at the very end, the last frame is displayed
-        return start, start + duration
+        tolerance = min(ROUNDING_TOLERANCE_SECONDS, duration / 4)
+        if self.seconds and abs(start - self.seconds) <= tolerance:  # at the very end, the last frame is displayed
+            return max(0, self.seconds - duration), self.seconds
+        end = self.limit_end(start, start + duration)
+        for times in (instants, *(item.instant_seconds for item in self.features)):
+            following = bisect_right(times, start + tolerance)
+            if following < len(times) and times[following] <= end + tolerance:
+                end = times[following]
+        return start, end
 
 
 @lru_cache(maxsize=1)  # the caches of query models have the item as their key
