@@ -355,6 +355,17 @@ def test_saved_hits_without_a_duration_are_cut_to_one_frame(
         assert (best.start_seconds, best.score, second.score) == (hit.start_seconds, 1, 0)
 
 
+def test_found_text_without_a_duration_opens_at_its_frame(open_page: Any, tmp_path: Path) -> None:
+    with serving(extract_numbered(tmp_path, "30000/1001", range(20))) as served:
+        search_for(page := open_page(served), "frame 15")
+        page.locator(".said .spans a").click()
+        player = page.locator("video[src]")
+        wait_for(page, lambda: player.evaluate("video => video.readyState >= 2 && !video.seeking"))
+        assert player.evaluate("video => video.paused && !video.played.length")
+        expect(page.locator(".captions p")).to_have_text(["frame 15"])
+        page.close()
+
+
 def test_shared_page_keeps_slashes_that_are_no_path(open_page: Any, run: Path, tmp_path: Path) -> None:
     note = "said as /kat/ twice or /k/ and /g/."
     (tmp_path / "notes.csv").write_text(f"path,label,note\na.mp4,cat,{note} From /home/my name/a.wav to /tmp/b.wav\n")
