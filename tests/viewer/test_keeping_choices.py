@@ -113,10 +113,12 @@ def test_double_click_acts_once(open_page: Any, address: str, tmp_path: Path) ->
     page.get_by_role("button", name="Export list").dblclick()
     keep_segment(page, f"{address}#/videos/a.mp4")
     expect(page.locator("#selected h2")).to_have_text("1 segment")
+    page.get_by_role("link", name="SVG").first.dblclick()
+    wait_for(page, lambda: any(name.endswith(".svg") for name in names))
     page.get_by_role("button", name="CSV").dblclick()
     page.get_by_role("button", name="JSON").click()
     wait_for(page, lambda: "parts.json" in names and "parts.csv" in names)
-    assert sorted(names) == ["parts.csv", "parts.json", "videos.txt"]
+    assert sorted(Path(name).suffix for name in names) == [".csv", ".json", ".svg", ".txt"]
 
 
 def test_choosing_another_model_searches_again(open_page: Any, tmp_path: Path) -> None:
