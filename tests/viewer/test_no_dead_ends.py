@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 from support.chromium import browser, needs_chromium, open_page, playwright
+from support.outputs.saved_transcripts import write_transcript
 from support.outputs.viewer_run import address, run, serving, text_encoder, write_features
 
 __all__ = ["address", "browser", "open_page", "run", "text_encoder"]
@@ -52,6 +53,22 @@ def test_error_page_recovers_when_the_features_return(open_page: Any, tmp_path: 
         (tmp_path / "aside").rename(tmp_path / "out/net")
         expect(page.locator(".spans > li")).to_have_count(1)
         page.close()
+
+
+def test_words_beside_a_failed_search_stay_during_a_run(browser: Any, tmp_path: Path, text_encoder: None) -> None:
+    write_features(tmp_path, tmp_path / "a.mp4", "clip", AXES[:2], "ViT-B_32")
+    write_transcript(tmp_path, tmp_path / "a.mp4", ["Take", "1"])
+    with serving(tmp_path) as served, browser.new_page() as page:
+        page.route("**/search?*", lambda route: route.abort())
+        page.goto(f"{served}#/search?feature=clip%20ViT-B_32&text=1")
+        page.get_by_role("button", name="Try again").wait_for()
+        page.get_by_text("Said 1 time.").wait_for()
+        write_transcript(tmp_path, tmp_path / "b.mp4", ["Take", "1"])
+        expect(page.locator("#outdated")).to_be_visible()
+        expect(page.locator(".said .spans > li")).to_have_count(1)
+        page.unroute("**/search?*")
+        page.get_by_role("button", name="Try again").click()
+        page.get_by_text("Ranked by cosine similarity").wait_for()
 
 
 @pytest.mark.parametrize(
