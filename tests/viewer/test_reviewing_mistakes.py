@@ -118,6 +118,14 @@ def test_rows_of_single_frames_neither_overlap_nor_leave_gaps(tmp_path: Path) ->
     assert bars == [(0.033, 0.067, 0), (0.067, 0.1, 0), (0.1, 0.133333, 0), (1, 1.033333, 0)]
 
 
+def test_row_with_a_missing_time_is_no_frame(run: Path, tmp_path: Path) -> None:
+    rows = [f"a.mp4,{times},sit,fall,0.5,1" for times in ("0,0", "NA,NA", "1,NA", "-,2", "3,")]
+    with serving(run, segments=[write_table(tmp_path, rows)]) as url:
+        (table,) = fetch(url, "api/tables")[1]
+        assert list_scenes(url) == [(0, 0.04, [0]), (3, 4, [1])]
+    assert (table["rows"], table["problem"]) == (2, "Not counted: 3 rows with a missing time.")
+
+
 def test_rows_without_labels_stay_apart(run: Path, tmp_path: Path) -> None:
     shots = write_table(tmp_path, ["a.mp4,0,1", "a.mp4,1,4"], "path,start_seconds,end_seconds")
     with serving(run, segments=[shots]) as url:

@@ -85,7 +85,7 @@ from .tables.path_resolution import (
     suggest_pattern,
 )
 from .tables.precut import PrecutDetector, Verdict, may_be_precut
-from .tables.row_times import PRECUT_HINT, TIME_ROLES, RowTimeParser
+from .tables.row_times import PRECUT_HINT, TIME_ROLES, RowTimeParser, find_missing_time
 from .tables.table_readers import read_text_rows, read_workbook_rows
 from .tables.table_summary import OUTPUT_NAMES, TableSummary, UsedColumns
 from .tables.unread_times import check_no_unread_times
@@ -273,7 +273,8 @@ def iter_annotated_videos(
             spelling = find_column(tuple(cells), standard)
             if spelling and spelling.casefold() not in named:
                 cells = {standard if column == spelling else column: cell for column, cell in cells.items()}
-        yield entry.video, entry.row._replace(cells=cells)
+        lacks_time = uses_instants and find_missing_time(entry.row, entry.columns) is not None
+        yield entry.video, entry.row._replace(cells=cells, lacks_time=lacks_time)
 
 
 def read_segments(file: str, source_fps: float | None, column_map: ColumnMap | None) -> tuple[list[Video], bool]:

@@ -93,7 +93,7 @@ class LabelTable:
         self.label_counts = Counter[str]()  # in both label columns of those rows
         self._problem = ""
         self._hint = ""
-        self._num_reversed = 0
+        self._num_untimed = self._num_reversed = 0
         self._is_checked = False
         # Detecting precut clips opens every video. In a large folder, the saved durations show later if it is needed.
         self._defers_precut = not contents.is_complete and os.path.isfile(file)  # noqa: PTH113  # or a URL or a pipe
@@ -116,17 +116,19 @@ class LabelTable:
             used_columns={"labels": candidates},
             uses_instants=True,
         )
-        table = build_segment_table(list(entries), self._column_map)
+        listed = list(entries)
+        table = build_segment_table([(video, row) for video, row in listed if not row.lacks_time], self._column_map)
         self.rows = dict(enumerate(row for row in table if not _is_reversed(row)))
+        self._num_untimed = len(listed) - len(table)
         self._num_reversed = len(table) - len(self.rows)
         known = (*LABEL_COLUMNS, *CONFIDENCE_COLUMNS, "true_label")
         names = {name: column for name in known if (column := find_column(table.columns, name))}
         label_column = next((names[name] for name in candidates if name in names), "")
         other_columns = [name for name in table.columns if name != names.get("true_label")]
         if candidates and other_columns and not label_column:
-            listed = escape_unprintable(", ".join(other_columns))
+            others = escape_unprintable(", ".join(other_columns))
             command = "`video-features view --column-map label=COLUMN`"
-            self._hint = f"No column is named label or text. To use another ({listed}), restart with {command}."
+            self._hint = f"No column is named label or text. To use another ({others}), restart with {command}."
         has_captions = label_column.casefold() == "text"  # they are no predictions, so they cannot be mistakes
         self._columns = LabelPair("" if has_captions else names.get("true_label", ""), label_column)
         self._confidence_column = next((names[name] for name in CONFIDENCE_COLUMNS if name in names), "")
@@ -217,6 +219,7 @@ class LabelTable:
     def _describe_uncounted(self, num_counted: int) -> str:
         counts = {
             "of videos without saved features": len(self.rows) - num_counted,
+            "with a missing time": self._num_untimed,
             "whose end is before the start": self._num_reversed,
         }
         parts = [f"{pluralize(count, 'row')} {reason}" for reason, count in counts.items() if count]

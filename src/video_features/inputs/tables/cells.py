@@ -62,6 +62,7 @@ class TableRow(NamedTuple):
     legacy_range: tuple[float, float] | None = None  # of a LeRobot episode; see `EpisodeCells`
     ignored: frozenset[str] = frozenset()  # the columns that hold neither the video nor times, whatever their names say
     derived_from: Mapping[str, str] = {}  # for the columns that the file itself does not have, where they come from
+    lacks_time: bool = False  # for callers that use instants: a time is a marker such as `NA`, so the row is no instant
 
     def get_candidates(self, without: str | None = None) -> dict[str, Any]:
         """Return the cells whose meaning may be inferred."""

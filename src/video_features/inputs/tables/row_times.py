@@ -190,6 +190,17 @@ def _uses_decimal_commas(rows: list[TableRow], columns: dict[str, str]) -> bool:
     return any(re.search(r"\d,\d", cell_text(row.cells[name])) for row in rows for name in time_columns)
 
 
+def find_missing_time(row: TableRow, columns: dict[str, str]) -> str | None:
+    """Return the column in which a row has a marker such as `NA` in place of a time that it needs."""
+    has_value = {role: bool(cell_value(row.cells[name])) for role, name in columns.items() if role in TIME_ROLES}
+    has_end = has_value.get("end") or has_value.get("length")
+    for role in has_value:
+        is_marker = not has_value[role] and cell_text(row.cells[columns[role]])
+        if is_marker and (role == "start" or not has_end):
+            return columns[role]
+    return None
+
+
 def _get_time_cells(row: TableRow, columns: dict[str, str]) -> dict[str, Any]:
     """Return {role: cell} for the times that a row has. If the row has an end, its length is left out."""
     cells = {}
