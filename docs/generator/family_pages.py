@@ -189,8 +189,8 @@ def _render_output(info: FamilyInfo, extractor: ExtractorCore) -> Iterator[str]:
         yield "Flow between flat frames, such as black ones, or across a cut is arbitrary, and may be large."
         yield "![Optical flow color wheel](../images/flow.png)"
         yield (
-            "In `--preview`, hue is the direction of motion and saturation is its magnitude, relative to the frame's "
-            "maximum. White means no motion."
+            "In `--preview` and the viewer, hue is the direction of motion and saturation is its magnitude. White "
+            "means no motion. Full color starts at 1/40 of the longer side, or at 5 pixels if that is more."
         )
 
 
