@@ -157,3 +157,12 @@ def test_failures_in_different_steps_share_a_category() -> None:
         "NaN or infinity in the output of a, time steps 1, 2, 3 (counted from 0), at 1.12, 10.68, 12.00 s; check",
     ]
     assert len({failure_category(f"{path}: {reason}", path) for path, reason in zip("ab", reasons, strict=True)}) == 1
+
+
+def test_steps_before_the_first_nan_are_yielded(wrong: Wrong) -> None:
+    wrong.values[10] = np.nan
+    pieces = []
+    with pytest.raises(MediaError, match="time step 10 "):
+        for piece in load("wrong", batch_size=16, runtime="torch").iter_extract(gray_frames(12), source_fps=25):
+            pieces.append(piece.embeddings[:, 0])
+    assert np.concatenate(pieces).tolist() == [16 + 6 * k for k in range(10)]

@@ -21,10 +21,11 @@ from torch import Tensor, nn
 from plugins import colour
 from support.media.media_files import gray_frames, write_video
 from support.platforms import press_ctrl_c
-from video_features import SettingsError, extract, search
+from video_features import SettingsError, extract, load, search
 from video_features._utils.signals import set_stop_condition, wait_for_result
-from video_features.extraction import ImageTransform, Window, WithHead, as_clip, channels_first
+from video_features.extraction import ImageTransform, Stream, Window, WithHead, as_clip, channels_first
 from video_features.media.formats.stills import FrameArray
+from video_features.runtimes import thread_pools
 from video_features.runtimes.memory_budget import get_memory_budget
 
 COUNT, HEIGHT, WIDTH = 20, 300, 400
@@ -260,3 +261,21 @@ def test_a_thread_stops_while_it_waits() -> None:
     assert not stopped.wait(0.3)
     is_stopping.set()
     assert stopped.wait(TIMEOUT_SECONDS)
+
+
+def test_quality_preprocesses_only_the_frames_that_fit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(thread_pools, "_pools", thread_pools.ThreadPools(8))
+    extractor, running, counts = load("quality"), [], []
+    preprocess_frame = Stream.preprocess_frame
+
+    def count(stream: Stream, frame: Any) -> Any:
+        running.append(frame)
+        counts.append(len(running))
+        time.sleep(0.01)
+        running.remove(frame)
+        return preprocess_frame(stream, frame)
+
+    monkeypatch.setattr(Stream, "preprocess_frame", count)
+    monkeypatch.setattr(get_memory_budget(), "limit", 48 * 64 * 16 * 3 // 2)  # a frame and a half
+    extractor.extract(gray_frames(10), source_fps=5)
+    assert counts == [1] * 10

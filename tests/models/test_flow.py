@@ -455,6 +455,7 @@ def test_frame_size_change_fails_the_video(tmp_path: Path, synthetic_checkpoint:
     (outcome,) = extract(video, "pwc", **settings)
     assert outcome.status == "failed" and not files(tmp_path / "out")
     assert f"{video}: the frame size changes at 0.16 s, and pwc_net_sintel needs one" in outcome.reason
+    assert "side_size" in outcome.reason
     assert "(preprocessed to 3 × 64 × 96 before, 3 × 80 × 96 after)" in outcome.reason
     (flow_field, *_) = (
         load("pwc", side_size=64, resize_to_smaller_edge=True, weights=settings["weights"])

@@ -281,3 +281,28 @@ def test_next_video_is_read_while_the_last_is_saved(tmp_path, monkeypatch):
     run = extract(clips, "colour", output=tmp_path / "out", device="cpu", batch_size=FRAMES)
     assert [Path(outcome.location) for outcome in run] == clips
     assert overlapped == [True] * 8
+
+
+@pytest.mark.usefixtures("installed_families")
+def test_unexpected_error_while_saving_ends_the_run_with_its_cause(tmp_path, monkeypatch):
+    """The error arrives while the next video is read, which must not be blamed."""
+    has_failed = threading.Event()
+    read = VideoProcessor.read
+
+    def fail(*arguments):
+        has_failed.set()
+        raise MemoryError
+
+    def read_after_failure(processor, task, report, on_wait):
+        def report_late(*position):
+            while task.index and not has_failed.wait(0.01):
+                report(*position)
+            report(*position)
+
+        return read(processor, task, report_late, on_wait)
+
+    monkeypatch.setattr(FileSink, "write", fail)
+    monkeypatch.setattr(VideoProcessor, "read", read_after_failure)
+    clips = [write_video(tmp_path / f"{number}.mp4", gray_frames(FRAMES)) for number in range(4)]
+    with pytest.raises(MemoryError):
+        list(extract(clips, "colour", output=tmp_path / "out", device="cpu", batch_size=FRAMES))

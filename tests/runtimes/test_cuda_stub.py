@@ -401,6 +401,21 @@ def test_error_in_an_optimization_names_plain_pytorch_which_avoids_it() -> None:
 
 
 @on_stub()
+def test_flow_batches_follow_the_frame_size_of_each_video() -> None:
+    def compute(stream: Any, model: Any, size: int, shape: Any, parts: Any) -> Any:
+        sizes.append(sum(map(len, parts)))
+        return [part.to_embeddings(np.zeros((len(part), 2, 1, 1), np.float32), None) for part in parts]
+
+    with TemporaryDirectory() as folder:
+        extractor = load("pwc", weights=save_random("pwc", "pwc", Path(folder)), device="cuda")
+    for frame_size, expected in [((64, 64), [16]), ((720, 1280), [4] * 4), ((64, 64), [16])]:
+        sizes: list[int] = []
+        with mock.patch("video_features.extraction.inference.batching.compute_embeddings", compute):
+            extractor.extract(np.zeros((17, *frame_size, 3), np.uint8), source_fps=25)
+        assert sizes == expected
+
+
+@on_stub()
 def test_only_known_code_is_captured() -> None:
     from transformers import SeamlessM4TFeatureExtractor, Wav2Vec2BertConfig, Wav2Vec2BertModel
 

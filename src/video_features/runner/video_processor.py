@@ -12,6 +12,7 @@ from functools import partial
 
 import numpy as np
 
+from .._utils.signals import raise_if_stopped
 from ..errors import Fault, MediaError, NotApplicableError, OutputError, failure_reason, iter_causes
 from ..extraction import ExtractorCore
 from ..extraction.inference.batching import Batcher
@@ -301,6 +302,7 @@ class VideoInProgress:
     def finish(self) -> list[Outcome]:
         """Write the features, and return one outcome per feature, in order."""
         try:
+            raise_if_stopped()
             for name in self.pipelines:
                 self.outcome(name)
         finally:

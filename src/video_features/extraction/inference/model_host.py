@@ -201,8 +201,8 @@ class ModelHost:
 
     @property
     def needs_item_size(self) -> bool:
-        """Whether the default batch size is only a guess until `choose_batch_size` gets a preprocessed item."""
-        return self.runner.device.type != "cpu" and self._item_values is None
+        """Whether the default batch size is only a guess until `choose_batch_size` gets an item of the next video."""
+        return self.runner.device.type != "cpu" and (self._item_values is None or self.stream.is_frame_sized)
 
     def choose_batch_size(self, stream: Stream, requested: int | None, item: Any = None) -> int:
         """Return the number of inputs per forward pass. `ModelRunner` halves it if GPU memory runs out.

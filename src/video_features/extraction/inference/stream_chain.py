@@ -208,7 +208,7 @@ class StreamChain:
         backlog.add(Stage(self._host, WAITING_FOR_PREPROCESSING), task.preprocessed, capacity=capacity)
         if self._first_item is None:
             self._first_item = task.measure_first_item()
-        # The batch size depends on the size of a preprocessed item, so wait for the model's very first item.
+        # The batch size depends on the size of a preprocessed item, so the reader may have to wait for the first.
         if self._host.needs_item_size:
             self._check_memory(wait=True)
         self._add(items.with_items([(task, position) for position in range(len(items))]))

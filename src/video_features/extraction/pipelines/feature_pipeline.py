@@ -209,9 +209,10 @@ class FeaturePipeline(Pipeline):
 
         The last `keep` time steps stay in the pipeline. This works only if the outputs are buffered in memory.
         """
-        count = self.num_steps - keep
-        # Yield nothing more once a stream has produced NaN or infinity.
-        if count > 0 and all(check.has_passed for check in self._checks.values()):
+        # Yield nothing from the first NaN or infinity on.
+        num_good = min(check.num_good for check in self._checks.values()) - self._num_taken
+        count = min(self.num_steps - keep, num_good)
+        if count > 0:
             if not self._builder.has_described_source:
                 self._describe_source()
             features = self._build_features(count)
@@ -344,11 +345,12 @@ class FeaturePipeline(Pipeline):
             checked = [np.where(np.isnan(values), 0, values)]
         elif stream.integer_dtypes:  # integers cannot overflow, because they are stored in their own dtype
             checked = [array for name, array in arrays.items() if name not in stream.integer_dtypes]
-        # Embeddings that are not finite are not stored. The check remembers them, and fails the video later.
-        if self._checks[key].are_finite(self._num_taken + len(self._steps[key]), chunk, checked):
-            for name, array in arrays.items():
-                for value in array:
-                    self._buffers[name].append(value)
+        # From the first NaN or infinity on, nothing is stored. The check remembers it, and fails the video later.
+        first, check = self._num_taken + len(self._steps[key]), self._checks[key]
+        check.add(first, chunk, checked)
+        for name, array in arrays.items():
+            for value in array[: max(0, check.num_good - first)]:
+                self._buffers[name].append(value)
         for annotation in chunk.annotations:
             if annotation.loss:
                 self._source.warnings.add(annotation.loss)

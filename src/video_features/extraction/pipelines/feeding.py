@@ -34,6 +34,7 @@ REPORT_EVERY_SECONDS = 0.1
 # How often unused heap memory is returned to the system. Doing so takes milliseconds.
 RELEASE_EVERY_SECONDS = 10.0
 MAX_SPARSE_CHUNK_FRAMES = 16  # with the placeholders for skipped frames; the model must not wait long for them
+MAX_LIVE_CHUNK_FRAMES = 4  # no more than any model preprocesses at once, so that no result is delayed
 
 Decoded = Iterator[tuple[Track, Frame | AudioChunk | MediaError]]
 
@@ -85,13 +86,15 @@ def iter_feeding(
     source: MediaSource,
     pipelines: Sequence[Consumer],
     on_progress: PositionCallback = lambda _: None,
-    read_ahead: Callable[[Decoded], Decoded] | None = None,
+    read: Callable[[Decoded], Decoded] = iter,
+    has_next: Callable[[], bool] | None = None,
     audio_passes: SharedPasses | None = None,
 ) -> Generator[None]:
     """Decode the source once, push each chunk to the pipelines that use its track, and end the pipelines.
 
-    Yields after each chunk. `read_ahead` wraps the samples of a live source, whose frames are then pushed one by one.
-    With `audio_passes`, a time range shares the decoding of its audio with other ranges of the same file.
+    Yields after each chunk. For a live source, `read` wraps the samples to read ahead, and `has_next` returns whether
+    one is waiting: a chunk never waits for a live frame. With `audio_passes`, a time range shares the decoding of its
+    audio with other ranges of the same file.
     """
     active = [pipeline for pipeline in pipelines if not pipeline.is_done]
     consumers = _group_by_track(active)
@@ -104,9 +107,9 @@ def iter_feeding(
         frame_filter = _choose_frame_filter(active)
         decoded = _read_samples(source, active, needed_tracks, frame_filter, audio_passes)
         max_frames = MAX_CHUNK_FRAMES if frame_filter is None else MAX_SPARSE_CHUNK_FRAMES
-        if read_ahead is not None:
-            decoded, max_frames = read_ahead(decoded), 1
-        for track, sample in _gather_frames(progress.follow(decoded), consumers, max_frames):
+        if has_next is not None:
+            max_frames = MAX_LIVE_CHUNK_FRAMES
+        for track, sample in _gather_frames(progress.follow(read(decoded)), consumers, max_frames, has_next):
             decoding_seconds += time.monotonic() - resumed_at
             _push_sample(track, sample, consumers[track])  # also removes finished pipelines from the list
             if not consumers[track]:
@@ -150,7 +153,10 @@ class _Progress:
 
 
 def _gather_frames(
-    decoded: Decoded, consumers: Mapping[Track, Sequence[Consumer]], max_frames: int
+    decoded: Decoded,
+    consumers: Mapping[Track, Sequence[Consumer]],
+    max_frames: int,
+    has_next: Callable[[], bool] | None,
 ) -> Iterator[tuple[Track, Sample | MediaError]]:
     """Join consecutive frames of a track into chunks. The samples keep their order.
 
@@ -176,7 +182,7 @@ def _gather_frames(
         # The frames that replace a loss depend on the track's rate, which decoding further may correct.
         is_complete = len(frames) >= num_wanted or may_be_last or sample.loss is not None
         del sample  # a large frame must not stay in memory while the next one is decoded
-        if is_complete:
+        if is_complete or (has_next is not None and not has_next()):
             yield track, _take_frames(frames)
     if frames:
         yield frames_track, _take_frames(frames)

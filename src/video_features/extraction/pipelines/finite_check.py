@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -28,8 +29,8 @@ class FiniteCheck:
         self._bad: list[tuple[int, float]] = []  # (index, start in seconds)
         self._is_overflow = True  # all bad values so far were finite before the cast
 
-    def are_finite(self, first: int, chunk: EmbeddingChunk, arrays: Sequence[Array]) -> bool:
-        """Return whether these arrays of a chunk, and its predictions, are finite. Its steps count from `first`.
+    def add(self, first: int, chunk: EmbeddingChunk, arrays: Sequence[Array]) -> None:
+        """Check these arrays of a chunk, and its predictions. Its time steps count from `first`.
 
         Raises MediaError once `MAX_REPORTED_EMBEDDINGS` embeddings have failed the check.
         """
@@ -44,18 +45,17 @@ class FiniteCheck:
                     peaks[row] = math.nan
         with np.errstate(over="ignore"):
             stored = peaks.astype(self._stream.dtype)  # infinite where a peak overflows the output dtype
-        bad_rows = np.flatnonzero(~np.isfinite(stored)).tolist()
-        for row in bad_rows:
+        for row in np.flatnonzero(~np.isfinite(stored)).tolist():
             self._bad.append((first + row, float(chunk.times.get_start(row))))
             # The error blames the output dtype only if every failed embedding was finite before the cast.
             self._is_overflow &= math.isfinite(peaks[row])
             if len(self._bad) == MAX_REPORTED_EMBEDDINGS:
                 raise self._error(" and perhaps more") from FloatingPointError()
-        return not bad_rows
 
     @property
-    def has_passed(self) -> bool:
-        return not self._bad
+    def num_good(self) -> int:
+        """How many time steps precede the first that has failed the check."""
+        return self._bad[0][0] if self._bad else sys.maxsize
 
     def finish(self) -> None:
         """Raise MediaError if any embedding was not finite."""

@@ -69,7 +69,10 @@ def iter_pieces(
         stack.callback(reader.stop, release=lambda: source.__exit__(None, None, None))
         pipeline = create_pipeline()
         stack.callback(pipeline.cancel)
-        feeding = iter_feeding(source, [pipeline], read_ahead=read_while_needed if is_live else None)
+        if is_live:
+            feeding = iter_feeding(source, [pipeline], read=read_while_needed, has_next=lambda: reader.has_next(0))
+        else:
+            feeding = iter_feeding(source, [pipeline])
         for _ in stack.enter_context(closing(feeding)):  # each iteration feeds more of the source to the pipeline
             # For a file, hold back one time step, so that the final warnings can be attached to the last result.
             yield from pipeline.take_finished(keep=0 if is_live else 1)

@@ -62,8 +62,9 @@ class SegmentProcessor:
         self._counts = dict.fromkeys(self._chains, 0)  # embeddings so far, by stream
         self._padded: dict[str, EmbeddingChunk] = {}  # the latest embedding of each stream, if it is padded
         self._on_frame = on_frame
-        self._selected: list[Chunk[Any]] = []  # the items that do not fill a chunk yet
+        self._selected: list[Chunk[Any]] = []  # the frames that do not fill a chunk yet
         self._num_missing = 0  # from that chunk
+        self._excerpts: list[AudioExcerpt] = []  # likewise, for audio
         self._frame_size: tuple[int, int] | None = None
         model_chains = [stream.chain() for stream in streams]  # empty for a stream without a model
         self._first_hosts = [inference.get_host(chain[0]) for chain in model_chains if chain]
@@ -113,7 +114,7 @@ class SegmentProcessor:
                 yield from self._join_steps(key, chain.catch_up())
 
     def cancel(self) -> None:
-        self._selected = []
+        self._selected, self._excerpts = [], []
         self.sampler.release()
         for chain in self._chains.values():
             chain.cancel()
@@ -121,8 +122,12 @@ class SegmentProcessor:
     def _collect(self, selected: Iterable[Chunk[Frame] | AudioExcerpt]) -> KeyedEmbeddings:
         for items in selected:
             if isinstance(items, AudioExcerpt):
-                times = TickRanges.from_ticks([items.seconds], [items.end_seconds])
-                yield from self._fill_chunks(Chunk([items], times, np.array([items.padding])))
+                if not self._excerpts:
+                    self._num_missing = self._choose_chunk_size(items)
+                self._excerpts.append(items)
+                self._num_missing -= 1
+                if not self._num_missing:
+                    yield from self._push_selected()
                 continue
             first = 0
             for size, run in groupby([frame.size for frame in items.items]):
@@ -133,8 +138,8 @@ class SegmentProcessor:
                 yield from self._fill_chunks(items if count == len(items) else items[first : first + count])
                 first += count
 
-    def _fill_chunks(self, items: Chunk[Any]) -> KeyedEmbeddings:
-        """Add items to the next chunk, and pass each full chunk on."""
+    def _fill_chunks(self, items: Chunk[Frame]) -> KeyedEmbeddings:
+        """Add frames to the next chunk, and pass each full chunk on."""
         first = 0
         while first < len(items):
             if not self._selected:
@@ -155,8 +160,8 @@ class SegmentProcessor:
         return limit_chunk_size(max((host.choose_chunk_size(first) for host in self._first_hosts), default=1), first)
 
     def _push_selected(self, *, is_last: bool = False) -> KeyedEmbeddings:
-        items = concatenate_chunks(self._selected)
-        self._selected = []
+        items = _pack_excerpts(self._excerpts) if self._excerpts else concatenate_chunks(self._selected)
+        self._selected, self._excerpts = [], []
         if self._on_frame is not None:
             for frame in unpack_frames(items):
                 self._on_frame(frame)
@@ -197,6 +202,11 @@ class SegmentProcessor:
             return steps
         times, is_in_gap = steps.times, self.sampler.is_in_gap
         return steps[[row for row in range(len(steps)) if not is_in_gap(times.get_start(row), times.get_end(row))]]
+
+
+def _pack_excerpts(excerpts: Sequence[AudioExcerpt]) -> Chunk[Any]:
+    times = TickRanges.from_ticks([each.seconds for each in excerpts], [each.end_seconds for each in excerpts])
+    return Chunk(excerpts, times, np.array([each.padding for each in excerpts], np.int64))
 
 
 def get_last_range(sample: Sample) -> tuple[Fraction, Fraction]:

@@ -14,7 +14,8 @@ import numpy as np
 from ..._utils.signals import raise_if_stopped, wait_for_result
 from ...extraction import Stream
 from ...extraction.chunks import Chunk
-from ...extraction.inference.preprocessing_task import PreprocessingTask
+from ...extraction.inference.backlog import WAITING_FOR_PREPROCESSING, Backlog, Stage
+from ...extraction.inference.preprocessing_task import PreprocessingTask, estimate_frame_bytes
 from ...extraction.sampling.frame_sampler import FrameSampler
 from ...extraction.sampling.visual_sampler import FrameSource
 from ...extraction.time_steps import EmbeddingChunk, EmbeddingSpan, TimedEmbedding, pack_embeddings
@@ -157,6 +158,7 @@ class QualityChain:
         self._num_returned = 0  # this many frames at the start of `_frames` are kept only as context
         self._previous: Future[ActiveImage] | None = None
         self._running: deque[Future[None]] = deque()
+        self._backlog = Backlog()
 
     def push(self, items: Chunk[Frame]) -> list[EmbeddingChunk]:
         raise_if_stopped()
@@ -188,8 +190,11 @@ class QualityChain:
     def _submit(self, item: Chunk[Frame], frame: _MeasuredFrame) -> None:
         """Measure `item` in the background, and compare it with the previous frame. The results go into `frame`."""
         pools = get_thread_pools()
-        self._wait(max_running=2 * pools.num_preprocessing_threads)
+        capacity = 2 * pools.num_preprocessing_threads
+        self._wait(max_running=capacity)
+        self._backlog.wait_for_room(estimate_frame_bytes(item.items[0]))
         task = PreprocessingTask(self._stream, item)
+        self._backlog.add(Stage(self._stream.key, WAITING_FOR_PREPROCESSING), task.preprocessed, capacity=capacity + 1)
         image = pools.preprocessing.submit(_get_active_image, task)
         self._running.append(pools.preprocessing.submit(_measure, frame, image, self._previous))
         self._previous = image
@@ -204,6 +209,7 @@ class QualityChain:
 
     def drain(self) -> list[EmbeddingChunk]:
         self._wait(max_running=0)
+        self._backlog.wait_until_empty()  # which frees the last frames
         self._previous = None
         return pack_embeddings(self._iter_steps(len(self._frames)))
 

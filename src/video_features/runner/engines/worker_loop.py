@@ -333,7 +333,6 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
     the backlog is full, no further video is read, so memory does not grow with the number of videos.
     """
     in_progress: deque[VideoInProgress] = deque()
-    unsaved: set[VideoInProgress] = set()
     saver = BackgroundSaver()
     backlog = processor.batches.backlog
     reported_at = 0.0
@@ -343,7 +342,6 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
     def save(video: VideoInProgress) -> None:
         nonlocal reported_cpu_seconds
         outcomes = video.finish()
-        unsaved.remove(video)
         warn_about_unsupported_libraries()
         cpu_seconds = time.process_time() - reported_cpu_seconds
         reported_cpu_seconds += cpu_seconds
@@ -355,7 +353,7 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
         while in_progress and in_progress[0].is_ready:
             video = in_progress[0]
             video.collect_results()
-            unsaved.add(in_progress.popleft())
+            in_progress.popleft()
             # The scheduler limits the number of a worker's videos, so the backlog only watches their memory.
             backlog.add(SAVING, saver.submit(partial(save, video)), capacity=sys.maxsize)
             if video.has_device_failed:
@@ -399,8 +397,6 @@ def run_worker_loop(processor: VideoProcessor, receive: Receive, send: Send) -> 
         for video in in_progress:
             video.cancel()
         saver.close()
-        for video in unsaved:
-            video.cancel()
         processor.audio_passes.close()
 
 
