@@ -62,6 +62,24 @@ def test_low_rate_is_variable_beyond_a_dropped_frame(intervals: list[float], exp
     assert is_variable(np.array(intervals), Fraction(len(intervals) / sum(intervals))) == expected
 
 
+@pytest.mark.parametrize(
+    ("frames", "expected"),
+    [
+        ([1] * 300 + [4], False),
+        ([1] * 20 + [2, 4, 8], False),
+        ([6] + [1] * 40, False),
+        ([1] * 900 + [60], False),
+        ([1] * 60 + [300], True),
+        ([1] * 300 + [8] + [1] * 3, True),
+        ([1] * 60 + [2] * 10, True),
+    ],
+    ids=["last", "pyramid", "first", "late in a long video", "final pause", "near the end", "slower end"],
+)
+def test_late_frames_at_either_end_are_no_variable_rate(frames: list[int], expected: bool) -> None:
+    intervals = np.array(frames) / 15
+    assert is_variable(intervals, Fraction(15 * len(frames), sum(frames))) == expected
+
+
 def test_jitter_keeps_every_second_frame(small_r21d: Path, tmp_path: Path) -> None:
     path = write_with_durations(tmp_path / "a.mp4", [20, 23, 17, 21, 19] * 20)
     automatic, by_number = (load("r21d", frame_step=step, **shrink(small_r21d)).extract(path) for step in ("auto", 2))

@@ -1,6 +1,7 @@
 """Detects a variable frame rate, at which every Nth frame is no fixed rate.
 
 jitter      |  |  | |   |  |  |  |  |  |      each second has about the same number of frames
+late end    |  |  |  |  |  |  |        |      a stream copy has cut off the last B-frames
 variable    ||||||||||               |   |
 """
 
@@ -32,6 +33,9 @@ log = logging.getLogger(__name__)
 MAX_DEVIATION = 1 / 8
 TOLERATED_FRAMES = 1.25  # one dropped frame with some jitter, which at a low rate exceeds MAX_DEVIATION
 LONG_RUN_FRAMES = 16  # at a low rate, it takes this many frames to tell a change of rate from a dropped frame
+LATE_RATIO = 1.5  # a frame is late if the interval before it is this much longer than the median
+MAX_LATE_FRAMES = 4  # at each end; a stream copy that ends within a pyramid of 16 B-frames leaves this many
+MAX_LATE_SECONDS = 1  # by which these frames may be late in all; in a long video, by MAX_DEVIATION of its duration
 
 _verdicts: WeakKeyDictionary[Track, bool] = WeakKeyDictionary()
 
@@ -94,8 +98,13 @@ def _measure_intervals(track: FrameTrack, times: FrameTimes) -> npt.NDArray[np.f
 
 def is_variable(intervals: npt.NDArray[np.float64], fps: Fraction) -> bool:
     """Return whether any second's worth of frames lasts unlike the others, or unlike the average rate implies."""
-    per_second = max(1, round(fps))
-    ends = np.concatenate([[0], np.cumsum(intervals)]) * float(fps)  # in frames of average duration
+    inner = _drop_late_ends(intervals)
+    rate = float(fps)
+    if len(inner) < len(intervals):  # the late frames may have lowered the average
+        intervals = inner
+        rate = 1 / inner.mean()
+    per_second = max(1, round(rate))
+    ends = np.concatenate([[0], np.cumsum(intervals)]) * rate  # in frames of average duration
     for run_frames in {per_second, max(per_second, LONG_RUN_FRAMES)}:
         count = min(run_frames, len(intervals))
         if not count:
@@ -104,3 +113,19 @@ def is_variable(intervals: npt.NDArray[np.float64], fps: Fraction) -> bool:
         if deviations.max() > max(MAX_DEVIATION * count, TOLERATED_FRAMES):
             return True
     return False
+
+
+def _drop_late_ends(intervals: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
+    """Return the intervals without a few long ones at the start and at the end, unless these amount to a pause."""
+    usual = np.median(intervals) if len(intervals) else 0
+    if not usual:
+        return intervals
+    is_regular = intervals < LATE_RATIO * usual
+    late_at_start = int(is_regular.argmax())
+    late_at_end = int(is_regular[::-1].argmax())
+    inner = intervals[late_at_start : len(intervals) - late_at_end]
+    delay = intervals.sum() - inner.sum() - (late_at_start + late_at_end) * usual
+    is_pause = delay > max(MAX_LATE_SECONDS, MAX_DEVIATION * intervals.sum())
+    if is_pause or max(late_at_start, late_at_end) > MAX_LATE_FRAMES or not inner.any():
+        return intervals
+    return inner
