@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import datetime
+from itertools import product
 from pathlib import Path
 
 import PIL.Image
 import pytest
 
-from video_features import MediaError, extract, open_index
-from video_features.media import open_source
+from video_features import MediaError, extract, open_index, open_video
+from video_features.media import ReadOptions, open_source
+
+DEFAULTS = ReadOptions(as_stored=False)
 
 
 def write_images(folder: Path, names: Iterable[str]) -> None:
@@ -48,7 +52,7 @@ def test_overlapping_series_must_be_chosen(templates: str, tmp_path: Path) -> No
 def test_continued_numbers_and_times_are_one_video(stems: str, tmp_path: Path) -> None:
     write_images(tmp_path, (f"{stem}.png" for stem in stems.split()))
     with open_source(tmp_path, fps=1) as source:
-        assert source.video.end_seconds == 4 and not source.warnings.texts()
+        assert source.frame_track(DEFAULTS).end_seconds == 4 and not source.warnings.texts()
 
 
 @pytest.mark.parametrize(
@@ -71,7 +75,7 @@ def test_continued_numbers_and_times_are_one_video(stems: str, tmp_path: Path) -
 def test_frames_named_by_their_time_are_one_video(form: str, tmp_path: Path) -> None:
     write_images(tmp_path, (form.format(major, minor) + ".png" for major in (1, 2, 3) for minor in (250, 500, 750)))
     with open_source(tmp_path, fps=1) as source:
-        assert source.video.end_seconds == 9 and not source.warnings.texts()
+        assert source.frame_track(DEFAULTS).end_seconds == 9 and not source.warnings.texts()
 
 
 @pytest.mark.parametrize(
@@ -80,14 +84,54 @@ def test_frames_named_by_their_time_are_one_video(form: str, tmp_path: Path) -> 
 def test_timecodes_and_fractions_are_one_video(form: str, minors: tuple[int, ...], tmp_path: Path) -> None:
     write_images(tmp_path, (form.format(second, minor) + ".png" for second in (0, 1) for minor in minors))
     with open_source(tmp_path, fps=3) as source:
-        assert source.video.end_seconds == 2
+        assert source.frame_track(DEFAULTS).end_seconds == 2
 
 
-def test_second_and_frame_are_one_video_with_a_warning(tmp_path: Path) -> None:
-    write_images(tmp_path, (f"{second}.{frame}.png" for second in (1, 2) for frame in range(4)))
-    with open_source(tmp_path, fps=4) as source:
-        assert source.video.end_seconds == 2
-        assert "1.%d.png, 2.%d.png" in source.warnings.texts()[0]
+@pytest.mark.parametrize("form", ["clip_00{}_%04d.png", "{}.%d.png", "video10{}_frame%04d.png"])
+def test_several_clips_are_refused(form: str, tmp_path: Path) -> None:
+    write_images(tmp_path, (form.format(clip) % frame for clip in (1, 2) for frame in range(4)))
+    with pytest.raises(MediaError, match=r"several clips.*as_stored=True") as raised:
+        open_video(tmp_path, source_fps=4).get_frames_at([0])
+    assert f"{tmp_path}/{form.format(1)}" in str(raised.value)
+    with open_video(tmp_path / form.format(1), source_fps=4) as video:
+        assert len(list(video)) == 4
+    with open_video(tmp_path, source_fps=4, as_stored=True) as video:
+        assert len(list(video)) == 8
+
+
+DAYLIGHT = [datetime(2024, 5, day, hour) for day in (1, 2, 3) for hour in range(6, 20)]
+TIME_LAPSES = {
+    "daylight": DAYLIGHT,
+    "whole days": [datetime(2024, 5, day, hour) for day in (1, 2) for hour in range(24)],
+    "a day with a break": [time for time in DAYLIGHT[:14] if time.hour not in (12, 13)],
+    "weekdays": [datetime(2024, 5, day) for day in range(1, 25) if datetime(2024, 5, day).weekday() < 5],
+}
+
+
+@pytest.mark.parametrize(
+    ("form", "name"),
+    [
+        *product(
+            ["cam_%Y%m%d%H", "%y%m%d%H", "%Y-%m-%d_%H", "%y%m%d_%H", "%Y_%j_%H", "%Y%m%dT%H"], list(TIME_LAPSES)[:3]
+        ),
+        *product(["%m%d%H", "%m%d_%H", "%m-%d_%H"], ["daylight", "whole days"]),
+        *product(["hour_%H", "%Hh"], ["a day with a break"]),
+        *product(["%Y%m%d", "%Y-%m-%d", "%y%m%d", "%Y%j", "day%d"], ["weekdays"]),
+    ],
+)
+def test_images_named_by_date_or_hour_are_consecutive_frames(form: str, name: str, tmp_path: Path) -> None:
+    times = TIME_LAPSES[name]
+    write_images(tmp_path, (f"{time:{form}}.png" for time in times))
+    with open_source(tmp_path, fps=1) as source:
+        assert source.frame_track(DEFAULTS).end_seconds == len(times)
+        assert not source.warnings.texts()
+
+
+@pytest.mark.parametrize("form", ["%06d.png", "2024-05-01_%04d.png", "20240501_%05d.png", "match_%02d.png"])
+def test_frame_numbers_beside_a_date_keep_their_holes(form: str, tmp_path: Path) -> None:
+    write_images(tmp_path, (form % number for number in range(20) if number not in (7, 8)))
+    with open_source(tmp_path, fps=10) as source:
+        assert source.frame_track(DEFAULTS).end_seconds == 2
 
 
 def test_pattern_selects_a_series_in_each_folder(tmp_path: Path) -> None:
@@ -118,12 +162,9 @@ def test_frames_of_many_videos_offer_the_last_number(
     form: str, videos: tuple[int, ...], frames: tuple[int, ...], tmp_path: Path
 ) -> None:
     write_images(tmp_path, (form.format(video) % frame for video in videos for frame in frames))
-    try:
-        with open_source(tmp_path, fps=1) as source:
-            (message,) = source.warnings.texts()
-    except MediaError as error:
-        message = str(error)
-    assert f"{tmp_path}/{form.format(videos[0])}" in message
+    with pytest.raises(MediaError) as raised:
+        open_video(tmp_path, source_fps=1).get_frames_at([0])
+    assert f"{tmp_path}/{form.format(videos[0])}" in str(raised.value)
 
 
 @pytest.mark.parametrize(
@@ -132,12 +173,11 @@ def test_frames_of_many_videos_offer_the_last_number(
 )
 def test_counters_after_dates_and_times_are_quiet(form: str, tmp_path: Path) -> None:
     write_images(tmp_path, (form.format(major, minor) + ".png" for major in (1, 2) for minor in (1, 2, 3)))
-    with open_source(tmp_path, fps=1) as source:
-        assert not source.warnings.texts()
+    with open_video(tmp_path, source_fps=1) as video:
+        assert len(list(video)) == 6
 
 
 def test_videos_may_start_at_different_frames(tmp_path: Path) -> None:
     write_images(tmp_path, (f"10{video}_{video + frame:04d}.png" for video in (1, 2) for frame in range(4)))
-    with open_source(tmp_path, fps=1) as source:
-        (message,) = source.warnings.texts()
-    assert "101_%04d.png" in message
+    with pytest.raises(MediaError, match=r"101_%04d\.png"):
+        open_video(tmp_path, source_fps=1).get_frames_at([0])

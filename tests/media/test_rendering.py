@@ -52,6 +52,12 @@ def warnings_of(path: Path, **settings: Any) -> str:
     return "\n".join(outcome.warnings)
 
 
+def refusal_of(path: Path, **settings: Any) -> str:
+    (outcome,) = extract(path, "colour", source_fps=25, **settings)
+    assert outcome.status == "failed"
+    return outcome.reason
+
+
 def difference(found: Array, expected: Array) -> Array:
     assert found.shape[-3:] == expected.shape[-3:]
     return np.abs(found.astype(float) - expected)
@@ -239,8 +245,8 @@ def write_thermal(path: Path, frames: Array) -> Path:
     return encode(path.with_name("frames"), samples, pixel_format, arguments).rename(path)
 
 
-def run_suggested_command(warning: str, folder: Path) -> Path:
-    program, *arguments, output = shlex.split(warning.split("`")[1])
+def run_suggested_command(message: str, folder: Path) -> Path:
+    program, *arguments, output = shlex.split(message.split("`")[1])
     subprocess.run([program, *arguments, output], cwd=folder, check=True, capture_output=True, input=b"")
     return folder / output
 
@@ -250,8 +256,10 @@ def run_suggested_command(warning: str, folder: Path) -> Path:
 @pytest.mark.parametrize("name", THERMAL)
 def test_suggested_command_stretches_a_narrow_band(tmp_path: Path, name: str) -> None:
     path = write_thermal(tmp_path / name, np.stack([ROOM] * 3))
-    assert_warnings(warnings := warnings_of(path).splitlines(), NARROW)
-    copy = run_suggested_command(warnings[0], tmp_path)
+    refusal = refusal_of(path)
+    assert NARROW in refusal
+    assert_warnings(warnings_of(path, as_stored=True).splitlines(), NARROW)
+    copy = run_suggested_command(refusal, tmp_path)
     expected = (ROOM[..., None].repeat(3, axis=-1) - 29300) / 1400 * 255
     assert len(frames := read(copy)) == 3 and difference(frames, expected).mean() < 1.5
     assert not warnings_of(copy)
@@ -261,17 +269,34 @@ def test_suggested_command_stretches_a_narrow_band(tmp_path: Path, name: str) ->
 @pytest.mark.parametrize("name", ["gray.mkv", "ppm"])
 def test_narrow_band_within_the_bit_depth(tmp_path: Path, name: str) -> None:
     path = write_thermal(tmp_path / name, np.stack([ROOM - 22300] * 2))  # 7000 to 8400 of 14 bits
-    assert_warnings(warnings_of(path).splitlines(), "nearly black")
-    assert_warnings(warnings := warnings_of(path, bit_depth=14).splitlines(), "7000 to 8400, so they keep only 23 of")
-    copy = run_suggested_command(warnings[0], tmp_path)
+    assert "7000 to 8400, so they keep only 6 of" in refusal_of(path)
+    refusal = refusal_of(path, bit_depth=14)
+    assert "7000 to 8400, so they keep only 23 of" in refusal
+    copy = run_suggested_command(refusal, tmp_path)
     assert np.ptp(read(copy, bit_depth=14)) >= 254 and not warnings_of(copy, bit_depth=14)
+
+
+def test_bit_depth_is_suggested_only_if_it_gives_enough_levels(tmp_path: Path) -> None:
+    wide = write_thermal(tmp_path / "gray.mkv", (ROOM[None] - 29300) * 5)  # 0 to 7000
+    assert "bit_depth=14" in refusal_of(wide)
+    assert not warnings_of(wide, bit_depth=14)
+    assert "bit_depth=" not in refusal_of(write_thermal(tmp_path / "pgm", ROOM[None] // 10))  # 2930 to 3070
+
+
+def test_narrow_band_of_a_declared_depth(tmp_path: Path) -> None:
+    path = encode(tmp_path / "a.nut", ROOM[None] - 22300, "gray14le", "-c:v rawvideo")
+    refusal = refusal_of(path)
+    assert "14-bit frames have values from 7000 to 8400" in refusal
+    assert np.ptp(read(run_suggested_command(refusal, tmp_path))) >= 253
+    assert not warnings_of(encode(tmp_path / "b.nut", (ROOM[None] - 29300) * 5, "gray14le", "-c:v rawvideo"))
 
 
 def test_dead_pixels_do_not_hide_a_narrow_band(tmp_path: Path) -> None:
     frames = np.stack([ROOM] * 2)
     frames[:, 5, 5:7] = 0, 0xFFFF
-    assert_warnings(warnings := warnings_of(write_thermal(tmp_path / "gray.mkv", frames)).splitlines(), NARROW)
-    np.testing.assert_allclose(read(run_suggested_command(warnings[0], tmp_path))[0, 5, 5:7, 0], [0, 255], atol=1)
+    refusal = refusal_of(write_thermal(tmp_path / "gray.mkv", frames))
+    assert NARROW in refusal
+    np.testing.assert_allclose(read(run_suggested_command(refusal, tmp_path))[0, 5, 5:7, 0], [0, 255], atol=1)
 
 
 @pytest.mark.slow
@@ -279,7 +304,7 @@ def test_dead_pixels_do_not_hide_a_narrow_band(tmp_path: Path) -> None:
 def test_stretched_copy_keeps_the_times_and_the_audio(tmp_path: Path, fps: int) -> None:
     source = f"-f lavfi -i sine=d=0.5 -f rawvideo -pix_fmt gray16le -s 64x48 -r {fps} -i -"
     ffmpeg(source, "-map 0 -map 1 -c:v ffv1 -c:a pcm_s16le", tmp_path / "a.mov", stdin=np.stack([ROOM] * 9).tobytes())
-    copy = run_suggested_command(warnings_of(tmp_path / "a.mov"), tmp_path)
+    copy = run_suggested_command(refusal_of(tmp_path / "a.mov"), tmp_path)
     steps = load("colour").extract(copy)
     np.testing.assert_allclose(steps.start_seconds * fps, range(9), atol=0.01)
     np.testing.assert_allclose(steps.end_seconds * fps, range(1, 10), atol=0.02)
@@ -289,7 +314,7 @@ def test_stretched_copy_keeps_the_times_and_the_audio(tmp_path: Path, fps: int) 
 def test_stretched_copy_keeps_a_variable_frame_rate(tmp_path: Path) -> None:
     arguments = "-vf settb=1/1000,setpts=N*40+N*N*7 -enc_time_base 1/1000 -c:v ffv1"
     path = encode(tmp_path / "a.mkv", np.stack([ROOM] * 5), "gray16le", arguments)
-    copy = run_suggested_command(warnings_of(path), tmp_path)
+    copy = run_suggested_command(refusal_of(path), tmp_path)
     np.testing.assert_allclose(load("colour").extract(copy).start_seconds, [0, 0.047, 0.108, 0.183, 0.272])
 
 
@@ -303,8 +328,9 @@ def test_no_command_is_suggested_where_ffmpeg_would_lose_frames(tmp_path: Path, 
             image.save(path / f"{number}.png")
     else:
         image.save(path, save_all=True, append_images=[image])
-    assert_warnings(warnings := warnings_of(path).splitlines(), NARROW)
-    assert "`" not in warnings[0]
+    refusal = refusal_of(path)
+    assert NARROW in refusal
+    assert "`" not in refusal
 
 
 NOT_NARROW = {

@@ -36,7 +36,7 @@ from ...errors import (
 )
 from ...media import RGB, iter_samples, open_source
 from ...media.checks.image_header import ImageTooLargeError, open_image_header
-from ...media.checks.low_bit_depth import check_peaks
+from ...media.checks.low_bit_depth import check_levels
 from ...media.formats.stills import render_image
 from ...media.rendering.color_tags import ColorTags
 from ...media.rendering.renderer import Renderer
@@ -663,7 +663,7 @@ def _render_pil_image(image: Image.Image, options: ReadOptions) -> tuple[RGB, So
     warnings.is_quiet = True
     renderer = Renderer(options, warnings)
     if not options.as_stored:
-        renderer.check_bit_depth = lambda: check_peaks([renderer.peak_16_bit], "the image")
+        renderer.check_levels = lambda: check_levels([renderer.band], "the image")
     try:
         image.load()  # Decode now. Otherwise, `render_image` might change the decoder settings of the caller's image.
         return render_image(image, image.copy, ColorTags(), renderer, "the image"), warnings

@@ -29,7 +29,7 @@ from ...errors import (
 from ...messages import Hint, Message, either
 from ..archives.packed_video import MemberFile
 from ..checks.image_header import ImageTooLargeError, open_image_header
-from ..checks.low_bit_depth import check_peaks
+from ..checks.low_bit_depth import check_levels, may_have_few_levels
 from ..checks.placeholders import describe_pointer_file
 from ..identification.identity import Identity, get_stem
 from ..parsers.tiff_pages import is_multipage_tiff, is_white_zero
@@ -162,15 +162,18 @@ class Stills:
         track._renderer = Renderer(options, self.warnings, self._ffmpeg_input)
         track._other_tracks = {}
         if not options.as_stored:
-            track._renderer.check_bit_depth = cache(track._check_bit_depth)
+            track._renderer.check_levels = cache(track._check_levels)
         return track
 
-    def _check_bit_depth(self) -> None:
-        """Raise MediaError unless any frame uses more than 12 of its 16 bits."""
+    def _check_levels(self) -> None:
+        """Raise MediaError if the 16-bit frames would shrink to a few gray levels."""
         probe = copy.copy(self)
-        probe._renderer = renderer = Renderer(DEFAULT_READ_OPTIONS, SourceWarnings(self.location))
+        options = ReadOptions(bit_depth=self._renderer.options.bit_depth)
+        warnings = SourceWarnings(self.location)
+        warnings.is_quiet = True
+        probe._renderer = renderer = Renderer(options, warnings, self._ffmpeg_input)
         frames = (frame.rgb for _, frame in probe.samples([probe]) if isinstance(frame, Frame))
-        check_peaks((renderer.peak_16_bit for _ in frames), self.location)
+        check_levels((renderer.band for _ in frames), self.location)
 
     def sound_track(self, options: ReadOptions) -> AudioTrack:
         raise NotApplicableError(f"{self.location}: {self.kind} has no audio")
@@ -269,16 +272,32 @@ class ImageFolder(Stills):
         _check_one_series(names, identity.location)
         arguments = _build_ffmpeg_arguments(listed.paths, require_fps(fps, identity.location, self.kind))
         super().__init__(len(self._images), identity, fps=fps, segment=segment, ffmpeg_arguments=arguments)
-        self._warn_about_contents(names, listed)
+        self._clips = find_samples(names) or find_restarting_series(names)  # templates, such as `KEY.%03d.jpg`
+        self._warn_about_contents(listed)
 
-    def _warn_about_contents(self, names: list[str], listed: FolderImages) -> None:
+    def frame_track(self, options: ReadOptions) -> Stills:
+        if self._clips:
+            self._check_one_clip(options)
+        return super().frame_track(options)
+
+    def _check_one_clip(self, options: ReadOptions) -> None:
+        """Raise MediaError, because the frame numbers start again. With `as_stored`, only warn."""
+        clips = f"{self._clips[0]}, {self._clips[1]} and so on"
+        choose = f"choose one, as in {self.location}/{self._clips[0]}"
+        if options.as_stored:
+            self.warnings.add(f"reading {clips} as parts of one video", hints=[f"if each is a clip, {choose}"])
+            return
+        raise MediaError(
+            f"{self.location}: the frame numbers start again, so the images seem to be several clips ({clips})",
+            hints=[
+                f"{choose}, or move each clip into its own folder",
+                Hint("{as_stored} reads them as one video", as_stored=True),
+            ],
+        )
+
+    def _warn_about_contents(self, listed: FolderImages) -> None:
         """Warn about files that are left out, and about images that may not be the frames of one video."""
         empty_files, other_media, hint = listed.empty, listed.other_media, listed.hint
-        if samples := find_samples(names) or find_restarting_series(names):  # templates, such as `KEY.%03d.jpg`
-            self.warnings.add(
-                f"reading the series {samples[0]}, {samples[1]} and so on as parts of one video",
-                hints=[f"if each series is a separate video, choose one as {self.location}/{samples[0]}"],
-            )
         if other_media:
             self.warnings.add(
                 Message("{source_fps} is set, so reading the images and ignoring {}", other_media), hints=[hint]
@@ -447,10 +466,13 @@ def render_image(
     can_read_16_bits = channels not in ("LA", "RGBa")
     if renderer.options.bit_depth is None:
         pixels = _pixels(image)
-        if can_read_16_bits and renderer.may_be_narrow(tags):
+        if may_have_few_levels(renderer.band):
             values: npt.NDArray[Any] = pixels[::PROBE_STEP, ::PROBE_STEP, :3].astype(np.uint16) << 8
-            if len(np.unique(values)) <= 2 * MAX_NARROW_LEVELS:  # not clearly wide, so the lower bytes matter
+            is_clearly_wide = len(np.unique(values)) > 2 * MAX_NARROW_LEVELS
+            if can_read_16_bits and not is_clearly_wide:  # the lower bytes matter
                 values = _read_16_bit_color(reopen(), reopen, channels, byte_order)[..., :3]
+            elif not is_clearly_wide:
+                values = pixels[..., :3].astype(np.uint16) << 8
             renderer.note_values([values], "rgb", tags)
         # Without `bit_depth`, this call only records the brightest value, to warn about frames that are nearly black.
         # Pillow has reduced the samples to 8 bits, so scale them back. It rounds PPM values, such as the 12-bit maximum

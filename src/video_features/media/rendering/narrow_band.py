@@ -50,35 +50,55 @@ class ValueBand:
     Args:
         bits: The number of bits in use.
         ffmpeg_input: None if the ffmpeg command cannot read the track.
+        format_bits: The depth that the pixel format declares.
+
+    Attributes:
+        peak: The largest value.
+        is_hdr: HDR has a fixed scale, which must not be stretched, so it has only a `peak`.
+        has_detail: Whether a frame has more distinct values than a narrow band has levels.
     """
 
-    def __init__(self, bits: int, ffmpeg_input: FfmpegInput | None) -> None:
+    def __init__(self, bits: int, ffmpeg_input: FfmpegInput | None, *, format_bits: int = 16) -> None:
         self.bits = bits
+        self.peak = 0
+        self.is_hdr = False
+        self.has_detail = False
+        self._format_bits = format_bits
         self.ffmpeg_input = ffmpeg_input
         self._max_value = (1 << bits) - 1
         self._low = self._max_value
         self._high = 0
         self._color_model: ColorModel = "gray"
-        self._has_detail = False  # whether a frame has more distinct values than a narrow band has levels
         self._lock = threading.Lock()
 
-    @property
-    def levels(self) -> int:
-        """The number of 8-bit levels that the band covers."""
-        shift = self.bits - 8
+    def count_levels(self, bits: int) -> int:
+        """Return the number of 8-bit levels that the band covers if so many bits are in use."""
+        shift = bits - 8
         return max(0, (self._high >> shift) - (self._low >> shift) + 1)
 
     @property
+    def accepts_bit_depth(self) -> bool:
+        return self._format_bits == 16
+
+    @property
     def is_wide(self) -> bool:
-        return self.levels > MAX_NARROW_LEVELS
+        return self.count_levels(self.bits) > MAX_NARROW_LEVELS
 
     @property
     def loses_detail(self) -> bool:
         """Whether stretching the band would show more. Flat frames have nothing more to show."""
-        return self._has_detail and not self.is_wide
+        return self.has_detail and not self.is_wide
 
-    def include(self, planes: Sequence[npt.NDArray[np.uint16]], color_model: ColorModel) -> None:
+    def include(self, planes: Sequence[npt.NDArray[np.uint16]], color_model: ColorModel, *, is_hdr: bool) -> None:
         """Extend the band to a frame's values. A wide band stays wide, so it needs no further frames."""
+        if self.is_wide:
+            return
+        peak = max(int(plane.max()) for plane in planes)
+        with self._lock:
+            self.peak = max(self.peak, peak)
+            self.is_hdr = is_hdr
+        if is_hdr:
+            return
         if color_model == "yuv":
             planes = planes[:1]  # chroma is close to its middle value in any video
         for plane in planes:
@@ -96,15 +116,15 @@ class ValueBand:
         with self._lock:
             self._low = min(self._low, low)
             self._high = max(self._high, high)
-        if not self._has_detail and not self.is_wide and high - low >= MAX_NARROW_LEVELS:
+        if not self.has_detail and not self.is_wide and high - low >= MAX_NARROW_LEVELS:
             distinct_values = np.count_nonzero(np.bincount(values.ravel()))
             if distinct_values > MAX_NARROW_LEVELS:
-                self._has_detail = True
+                self.has_detail = True
 
     def describe(self) -> str:
         return (
-            f"the 16-bit frames that were read have values from {self._low} to {self._high}, "
-            f"so they keep only {self.levels} of 256 brightness levels"
+            f"the {self._format_bits}-bit frames have values from {self._low} to {self._high}, "
+            f"so they keep only {self.count_levels(self.bits)} of 256 brightness levels"
         )
 
     def suggest_stretching(self) -> str:
@@ -118,11 +138,13 @@ class ValueBand:
 
     def _build_filters(self) -> str:
         """Return the filters. The first names a 16-bit format, or FFmpeg may reduce the frames to 8 bits too early."""
-        span = self._high - self._low
+        shift = 16 - self._format_bits
+        low = self._low << shift
+        span = (self._high - self._low) << shift
         if self._color_model == "yuv":
-            luma = f"(val-{self._low})*{VIDEO_WHITE - VIDEO_BLACK}/{span}+{VIDEO_BLACK}"
+            luma = f"(val-{low})*{VIDEO_WHITE - VIDEO_BLACK}/{span}+{VIDEO_BLACK}"
             return f"format=yuv444p16le,lutyuv=y={luma},format=yuv444p"
-        stretched = f"(val-{self._low})*65535/{span}"
+        stretched = f"(val-{low})*65535/{span}"
         if self._color_model == "rgb":
             return f"format=rgba64le,lutrgb=r={stretched}:g={stretched}:b={stretched},format=bgra"
         return f"format=gray16le,lut=c0={stretched},format=gray"

@@ -19,7 +19,7 @@ import numpy.typing as npt
 from PIL import Image, ImageColor
 
 from ...messages import Hint, Message
-from ..checks.low_bit_depth import is_low_bit_depth
+from ..checks.low_bit_depth import may_have_few_levels
 from ..source import RGB, ReadOptions, SourceWarnings
 from .color_tags import (
     BT709,
@@ -65,27 +65,23 @@ class Renderer:
     Attributes:
         trusts_alpha: Whether the source is known to use its alpha channel. Otherwise, see `is_alpha_unused`.
         matte: If the colors are premultiplied with alpha, the gray level that they were blended with.
-        check_bit_depth: Called for a 16-bit frame that uses 12 bits or fewer, unless `bit_depth` is set.
-        peak_16_bit: The largest value in the 16-bit frames so far.
+        band: The range of the 16-bit values so far.
+        check_levels: Called for each 16-bit frame while that range is narrow.
     """
 
     def __init__(self, options: ReadOptions, warnings: SourceWarnings, ffmpeg_input: FfmpegInput | None = None) -> None:
         self.options = options
         self.trusts_alpha = False
         self.matte: int | None = None
-        self.check_bit_depth: Callable[[], object] = lambda: None
-        self.peak_16_bit = 0
+        self.band = warnings.share_value_band(ValueBand(options.bit_depth or 16, ffmpeg_input))
+        self.check_levels: Callable[[], object] = lambda: None
         self._warnings = warnings
-        self._band = warnings.share_value_band(ValueBand(options.bit_depth or 16, ffmpeg_input))
-
-    def may_be_narrow(self, tags: ColorTags) -> bool:
-        """Return whether `note_values` still needs frames. HDR has a fixed scale, which must not be stretched."""
-        return not self._band.is_wide and tags.transfer not in HDR_TRANSFERS
 
     def note_values(self, planes: Sequence[npt.NDArray[np.uint16]], color_model: ColorModel, tags: ColorTags) -> None:
-        """Record a frame's 16-bit values before `apply_bit_depth`, for the warning about a narrow band."""
-        if self.may_be_narrow(tags):
-            self._band.include(planes, color_model)
+        """Record a frame's 16-bit values. Call this before `apply_bit_depth`."""
+        self.band.include(planes, color_model, is_hdr=tags.transfer in HDR_TRANSFERS)
+        if may_have_few_levels(self.band):
+            self.check_levels()
 
     def apply_bit_depth(self, planes: Sequence[npt.NDArray[np.uint16]]) -> None:
         """Scale samples that use only the lowest `bit_depth` bits to the full 16-bit range, in place.
@@ -95,9 +91,6 @@ class Renderer:
         peak = max(int(plane.max()) for plane in planes)
         bits = self.options.bit_depth
         if bits is None:
-            self.peak_16_bit = max(self.peak_16_bit, peak)
-            if is_low_bit_depth(self.peak_16_bit):
-                self.check_bit_depth()
             self._warnings.note_16_bit_peak(peak)
             return
         if peak >= 1 << bits:

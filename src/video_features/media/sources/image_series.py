@@ -24,16 +24,8 @@ MAX_CAMERA_DIGITS = 2  # in a name with two numbers, such as cam1_0042.jpg, a ca
 MAX_LISTED_SAMPLES = 5  # a WebDataset shard has thousands of samples
 MAX_COMPARED_SERIES = 100
 MIN_REGULAR_SKIPS = 3  # fewer missing numbers may be evenly spaced by chance
-LAST_OF_TIME_UNITS = {
-    23,
-    24,
-    25,
-    28,
-    29,
-    30,
-    31,
-    59,
-}  # the last hour of a day, frame of a second, day of a month, or second
+LAST_HOUR, LAST_DAY = 23, 31
+LAST_OF_TIME_UNITS = {23, 24, 25, 28, 29, 30, 31, 59}  # of a day's hours, a second's frames, a month's days, or seconds
 # Matches dates and times in file names, whose short numbers must not be mistaken for camera numbers.
 DATE_OR_TIME = re.compile(
     r"""(?<!\d)(
@@ -58,6 +50,19 @@ POSSIBLE_TIME = re.compile(
     re.VERBOSE | re.IGNORECASE,
 )
 COMPACT_DATE = re.compile(r"(19|20)\d\d[01]\d[0-3]\d(\d\d){0,3}|1\d{9}(\d{3})?")  # 20240501, or Unix time
+MONTH_AND_DAY = r"(0[1-9]|1[0-2]) \D? (0[1-9]|[12]\d|3[01])"
+# Matches the stem of a name whose last number belongs to a date or a time.
+ENDS_WITH_TIME = re.compile(
+    rf"""(?<!\d) (
+        ((19|20)\d\d | [12]\d) \D? {MONTH_AND_DAY} (\D? \d\d)?         # 2024-05-01, 24050106, 2024-05-01_06
+      | (19|20)\d\d \D? [0-3]\d\d (\D? \d\d)?                        # 2024122, with the day of the year
+      | (19|20)\d\d \D [01]\d                                        # 2024-05
+      | (?<![a-z]) (h|hour|day|week|month) [-_=]? \d+                # hour_06
+      | \d\d? (h|am|pm|:00)                                          # 06h
+    ) $""",
+    re.VERBOSE | re.IGNORECASE,
+)
+ENDS_WITH_DAY = re.compile(rf"(?<!\d) ((\d\d)? {MONTH_AND_DAY} | (19|20)\d\d \D? [0-3]\d\d) \D $", re.VERBOSE)
 COMPACT_TIME = re.compile(r"[0-2]\d([0-5]\d){1,2}")  # 0930, 093059
 CAMERA_LABEL = re.compile(r"(?i)(?<![a-z])(c|ch|cam|camera|view)[-_]?$")
 
@@ -92,7 +97,7 @@ def find_consecutive_series(names: Sequence[str]) -> tuple[str, int] | None:
 def number_frames_around_holes(names: Sequence[str]) -> list[int] | None:
     """If the names count up in steps of 1, but some numbers are missing, return each name's number, counted from 0.
 
-    Returns None for all other names, such as a regular stride, or times whose last digits start again at 00.
+    Returns None for all other names, such as a regular stride, dates and times.
     """
     matches = [match for match in map(LAST_NUMBER.fullmatch, names) if match is not None]
     if len(matches) < max(2, len(names)) or len({match[1] for match in matches}) > 1:
@@ -101,14 +106,25 @@ def number_frames_around_holes(names: Sequence[str]) -> list[int] | None:
     steps = [later - earlier for earlier, later in pairwise(numbers)]
     if min(steps) < 1 or max(steps) == 1 or median_high(steps) > 1:
         return None
-    if _counts_time_units(numbers) or _has_fractional_stride(steps):
+    if all(map(_is_named_by_time, matches)) or _counts_time_units(numbers) or _has_fractional_stride(steps):
         return None
     return [number - numbers[0] for number in numbers]
+
+
+def _is_named_by_time(name: re.Match[str]) -> bool:
+    """Return whether a name's last number, as matched by `LAST_NUMBER`, belongs to a date or a time."""
+    prefix, number, rest = name.groups()
+    if COMPACT_DATE.fullmatch(number) or _is_in_match(DATE_OR_TIME, [prefix, number, rest], 1):
+        return True
+    unit, _, _ = rest.partition(".")
+    return any(ENDS_WITH_TIME.search(prefix + number + end) for end in ("", unit))
 
 
 def _counts_time_units(numbers: Sequence[int]) -> bool:
     """Return whether the last two digits start again before 60, as in the timecodes 0148, 0149, 0200 at 50 fps."""
     highest = max(number % 100 for number in numbers)
+    if highest <= LAST_DAY and 0 < numbers[0] // 100 < numbers[-1] // 100:  # only some hours or days: 0119, 0206
+        return True
     last_values = LAST_OF_TIME_UNITS | {highest}
     return highest < 60 and any(
         earlier % 100 in last_values and later % 100 <= 1 for earlier, later in pairwise(numbers)
@@ -271,7 +287,7 @@ def _is_time(names: list[list[str]], major: int, minor: int) -> bool:
 
     Each name is split into text and numbers. `major` and `minor` are the positions of the larger and smaller unit.
     """
-    if _is_in_match(DATE_OR_TIME, names[0], major):
+    if _is_in_match(DATE_OR_TIME, names[0], major) or _is_day_and_hour(names, max(major, minor)):
         return True
     # Join the two numbers: 01_333 becomes 1333.
     base = 10 ** max(len(parts[minor]) for parts in names)
@@ -283,6 +299,16 @@ def _is_time(names: list[list[str]], major: int, minor: int) -> bool:
     text_before_major = names[0][major - 1]
     has_label = text_before_major[-1:].isalpha()  # as in cam1
     return (is_regular and not has_label) or _is_in_match(POSSIBLE_TIME, names[0], major)
+
+
+def _is_day_and_hour(names: list[list[str]], position: int) -> bool:
+    """Return whether the names are like `0501_06.jpg`. Hours cover a whole day, or start later than frame numbers."""
+    if not all(ENDS_WITH_DAY.search("".join(parts[:position])) for parts in names):
+        return False
+    hours = sorted({parts[position] for parts in names})
+    if any(len(hour) != len("HH") or int(hour) > LAST_HOUR for hour in hours):
+        return False
+    return int(hours[0]) > 1 or len(hours) == LAST_HOUR + 1
 
 
 def _is_in_match(pattern: re.Pattern[str], parts: list[str], position: int) -> bool:
