@@ -15,9 +15,9 @@ from av.video.frame import VideoFrame
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
 from ..._utils.process import get_architecture, get_cpu_share, leak_after_fork
-from ..checks.low_bit_depth import check_peaks
+from ..checks.low_bit_depth import check_levels
 from ..checks.unsupported_colors import check_colors
-from ..containers.container import Container, get_same_stream, once_per_stream
+from ..containers.container import Container, get_same_stream
 from ..containers.ffmpeg_calls import HAS_FFMPEG_9_1
 from ..source import RGB, DecodedFrame, Frame, HdrColors, LazyFrame, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import (
@@ -29,6 +29,7 @@ from .alpha import (
     has_webm_alpha,
     may_have_alpha,
 )
+from .color_tags import HDR_TRANSFERS
 from .container_crop import NO_MARGINS, Margins
 from .frame_filters import (
     ACCURATE_SCALING,
@@ -41,7 +42,7 @@ from .frame_filters import (
     deinterlace,
 )
 from .gpu_frames import CUDA_FORMAT, frame_to_cpu, get_gpu_planes
-from .narrow_band import ColorModel, FfmpegInput, get_ffmpeg_path
+from .narrow_band import ColorModel, FfmpegInput, ValueBand, get_ffmpeg_path
 from .render_plan import BT601, RenderPlan, RenderPlanner, get_cropped_size, plan_draft
 from .renderer import MIN_OPAQUE_ALPHA, Renderer
 from .scaler_tags import UNSPECIFIED, FrameTags
@@ -82,8 +83,8 @@ class FrameConverter:
         self._field_marker = FieldMarker(container.location)
         self._renderer = Renderer(options, container.warnings, _build_ffmpeg_input(container, stream))
         check_colors(container, stream, options)
-        if options.bit_depth is None and not options.as_stored and not container.is_live:
-            _check_bit_depth(container, stream)
+        if not options.as_stored and not container.is_live:
+            _check_levels(container, stream, options.bit_depth)
         # A pool of idle reformatters, so that several threads can convert frames at once. Thread-local storage would
         # not be safe: a forked process frees the reformatters of the parent's other threads, and then waits forever for
         # their FFmpeg worker threads, which do not exist after a fork.
@@ -285,17 +286,30 @@ class FrameConverter:
         return None
 
 
-@once_per_stream
-def _check_bit_depth(container: Container, stream: VideoStream) -> None:
-    """Raise MediaError for 16-bit frames that use few bits. Usually, the first frame proves the opposite."""
+def _check_levels(container: Container, stream: VideoStream, bit_depth: int | None) -> None:
+    """Raise MediaError for frames of 16 bits, or gray ones of 12 or 14, that would shrink to a few gray levels."""
     format = stream.codec_context.format
-    if format is None or not _has_16_bits(format.name):
+    if format is None or not (_has_16_bits(format.name) or format.name.startswith(("gray12", "gray14"))):
         return
+    key = _check_levels, stream.index, bit_depth
+    if key in container.stream_facts:
+        return
+    if _has_16_bits(format.name):
+        band = ValueBand(bit_depth or 16, _build_ffmpeg_input(container, stream))
+    else:
+        bits = format.components[0].bits
+        band = ValueBand(bits, _build_ffmpeg_input(container, stream), format_bits=bits)
+
+    def include(frame: VideoFrame) -> ValueBand:
+        band.include(_color_samples(frame), _get_color_model(format.name), is_hdr=frame.color_trc in HDR_TRANSFERS)
+        return band
+
     with container.probe() as handle:
         unread = get_same_stream(handle, stream)
         unread.codec_context.thread_count = 1
-        frames = (frame for frame in handle.decode(unread) if _has_16_bits(frame.format.name))
-        check_peaks((max(int(plane.max()) for plane in _color_samples(frame)) for frame in frames), container.location)
+        frames = (frame for frame in handle.decode(unread) if frame.format.name == format.name)
+        check_levels(map(include, frames), container.location)
+    container.stream_facts[key] = True
 
 
 def _can_convert_in_parts(decoded: VideoFrame, plan: RenderPlan) -> bool:
