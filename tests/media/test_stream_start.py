@@ -145,6 +145,35 @@ def test_seeking_gives_the_frames_of_a_plain_loop(tmp_path: Path, name: str) -> 
             assert describe_ours(frames[seconds]) == expected[index]
 
 
+BT709 = "-colorspace bt709 -color_primaries bt709 -color_trc bt709"
+X265 = "-s 128x128 -c:v libx265 -x265-params pools=none:log-level=0"
+# The suffix of the clips, the options of all three, and those of the middle clip.
+TAGGED_MIDDLES = {
+    "mpeg2.ts": (".ts", "-c:v mpeg2video", BT709),
+    "h264.mkv": (".ts", "-c:v libx264", BT709),
+    "hevc.mkv": (".ts", X265, f"{X265}:atc-sei=18"),
+    "xvid.avi": (".avi", "-c:v mpeg4 -q:v 9 -flags +bitexact", "-c:v libxvid -vtag FMP4"),
+    "mjpeg.mov": (".avi", "-c:v mjpeg", "-pix_fmt yuv420p -strict unofficial"),
+}
+
+
+@pytest.mark.sample(quick=["mpeg2.ts", "h264.mkv"], ci=5)
+@pytest.mark.parametrize("name", TAGGED_MIDDLES)
+def test_tags_of_a_skipped_clip_apply_as_in_a_full_decode(tmp_path: Path, name: str) -> None:
+    suffix, options, tags = TAGGED_MIDDLES[name]
+    encode(tmp_path / f"plain{suffix}", options)
+    encode(tmp_path / f"tagged{suffix}", f"{options} {tags}")
+    (tmp_path / "list.txt").write_text("".join(f"file {clip}{suffix}\n" for clip in ("plain", "tagged", "plain")))
+    ffmpeg("-f concat -i", tmp_path / "list.txt", "-c copy", path := tmp_path / name)
+    with open_video(path) as video:
+        in_order = list(video)
+    assert not np.array_equal(in_order[112], in_order[32]), "the decoder does not keep the tags"
+    with open_video(path) as video:
+        np.testing.assert_array_equal(video.get_frames_at([112])[0], in_order[112])
+    with open_video(path, start_seconds=112 / FPS) as video:
+        np.testing.assert_array_equal(next(iter(video)), in_order[112])
+
+
 def encode_444(path: Path, frames: npt.NDArray[np.uint8]) -> Path:
     with av.open(path, "w") as output:
         stream = output.add_stream("libx264", FPS, {"crf": "30", "x264-params": "keyint=5:scenecut=0:bframes=0"})

@@ -29,12 +29,15 @@ if TYPE_CHECKING:
 START_CODE = b"\0\0\1"  # precedes each unit in Annex B streams
 
 SEI_NAL_TYPE, SPS_NAL_TYPE = 6, 7
+HEVC_SEI_NAL_TYPE = 39
+LASTING_SEI_TYPES = (45, 47, 147)  # the stereo layout, the orientation and the transfer function
 SLICE_NAL_TYPES = (1, 2, 5)  # the H.264 units that have a slice header
 # The NAL unit types that hold slices, and the types that hold parameter sets.
 H264_SLICE_TYPES, H264_PARAMETER_TYPES = range(1, 6), (7, 8)
 HEVC_SLICE_TYPES, HEVC_PARAMETER_TYPES = range(32), (32, 33, 34)
 H264_IDR_TYPE, HEVC_IDR_TYPE = 5, 20  # for HEVC, the IDR frames without leading frames
 CHROMA_PROFILES = (100, 110, 122, 244, 44, 83, 86, 118, 128, 138, 139, 134, 135)  # their SPS has a chroma format
+SEI_MESSAGE_HEADER = re.compile(rb"(\xff*[^\xff])(\xff*[^\xff])")  # the type and the size, each the sum of its bytes
 X264_VERSION = re.compile(rb"x264 - core (\d+)")
 FIRST_CONFORMING_X264 = 151  # older versions violate the standard in the 4:4:4 profiles, which include lossless video
 SLICE_HEADER_BYTES = 32  # enough to reach the field flags
@@ -82,15 +85,27 @@ class NalParser:
 
     def parameter_sets(self, packet: Packet[Stream]) -> tuple[bytes, ...]:
         """Return the parameter sets (VPS, SPS, PPS) that precede the first slice of a packet."""
-        slice_types = HEVC_SLICE_TYPES if self.is_hevc else H264_SLICE_TYPES
         parameter_types = HEVC_PARAMETER_TYPES if self.is_hevc else H264_PARAMETER_TYPES
-        units = []
+        return tuple(unit for unit_type, unit in self._split_headers(packet) if unit_type in parameter_types)
+
+    def list_lasting_tags(self, packet: Packet[Stream]) -> list[bytes]:
+        """Return the messages that a decoder keeps, and H.264's SPS, whose color tags outlast an SPS without any."""
+        tags = []
+        for unit_type, unit in self._split_headers(packet):
+            if self.is_hevc and unit_type == HEVC_SEI_NAL_TYPE:
+                tags += _list_lasting_messages(unit[2:])
+            elif not self.is_hevc and unit_type == SEI_NAL_TYPE:
+                tags += _list_lasting_messages(unit[1:])
+            elif not self.is_hevc and unit_type == SPS_NAL_TYPE:
+                tags.append(unit)
+        return tags
+
+    def _split_headers(self, packet: Packet[Stream]) -> Iterator[tuple[int, bytes]]:
+        slice_types = HEVC_SLICE_TYPES if self.is_hevc else H264_SLICE_TYPES
         for unit_type, unit in self.split(bytes(packet)):
             if unit_type in slice_types:
-                break
-            if unit_type in parameter_types:
-                units.append(unit)
-        return tuple(units)
+                return
+            yield unit_type, unit
 
     def is_old_x264(self, packet: Packet[Stream]) -> bool | None:
         """Return whether the x264 version in a packet needs FFmpeg's workaround, or None if the packet has none."""
@@ -114,6 +129,19 @@ class NalParser:
 
     def _unit_type(self, first_byte: int) -> int:
         return (first_byte >> 1) & 0x3F if self.is_hevc else first_byte & 0x1F
+
+
+def _list_lasting_messages(sei: bytes) -> list[bytes]:
+    """Return the messages of `LASTING_SEI_TYPES` in the payload of an SEI unit (ITU-T H.264, 7.3.2.3)."""
+    data = sei.replace(b"\0\0\3", b"\0\0")  # remove emulation prevention bytes
+    messages = []
+    end = 0
+    while header := SEI_MESSAGE_HEADER.match(data, end):
+        message_type, size = map(sum, header.groups())
+        end = header.end() + size
+        if message_type in LASTING_SEI_TYPES:
+            messages.append(data[header.start() : end])
+    return messages
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,8 @@ they are replaced. In concatenated clips, new sets may be stored only once, with
     packets      S K . . . K . . . S K . . . K . . .      K: keyframe, S: parameter sets
                                              ^ a decoder that starts here would use the sets in the file's header
 
-The same holds for the version of x264 that encoded each clip. See `stream_start` for the state from the first keyframe.
+The same holds for the version of x264 that encoded each clip, and for the tags in `lasting_tags`.
+See `stream_start` for the state from the first keyframe.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from fractions import Fraction
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
@@ -26,6 +27,7 @@ from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import decode_track
 from ..containers.scan_cache import cached_scan
 from ..parsers.h264 import NalParser
+from ..parsers.lasting_tags import LastingTagFinder
 from ..source import Frame
 from ..video.video_track import VideoFileTrack
 from .stream_start import decode_first_keyframe
@@ -50,6 +52,14 @@ CHECKED_PACKETS = 32  # how many packets are checked for plausible timestamps
 # BACKOFF_FACTOR times as far.
 FIRST_BACKOFF_SECONDS = Fraction(1, 10)
 BACKOFF_FACTOR = 4
+SCANNED_MJPEG_STEP = 25  # each frame is a keyframe, and a joined clip has more frames than this
+
+
+class _StateChanges(NamedTuple):
+    """What the keyframes of a file change in a decoder that has seen the header and the first keyframe."""
+
+    parameter_sets: list[int]  # the PTS of the keyframes whose parameter sets differ from the header's
+    tags: dict[bytes, int]  # for each new tag, the PTS of the first keyframe that has it
 
 
 def decode_from(track: VideoFileTrack, seconds: Fraction) -> FramesOrError:
@@ -167,7 +177,7 @@ def _seek(track: VideoFileTrack, seconds: Fraction) -> Fraction | None:
         handle.seek(ticks, stream=stream)
         packets = list(islice(iter_packets(handle, stream), CHECKED_PACKETS))
         # Check that decoding from here gives the same frames as a full decode. This consumes packets, so seek again.
-        is_exact = bool(packets) and can_start_at(track, packets)
+        is_exact = bool(packets) and can_start_at(track, packets) and not _follows_other_tags(track, packets[0])
         handle.seek(ticks, stream=stream)
     except FFMPEG_ERRORS:
         return None
@@ -233,7 +243,16 @@ def _needs_earlier_parameter_sets(track: VideoFileTrack, keyframe: Packet[Stream
     parser = NalParser.from_stream(track.stream)
     if parser is None or parser.parameter_sets(keyframe) or not track.container.is_cheap_to_scan:
         return False
-    return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_parameter_set_changes(track))
+    return keyframe.pts is None or any(ticks < keyframe.pts for ticks in _find_state_changes(track).parameter_sets)
+
+
+def _follows_other_tags(track: VideoFileTrack, keyframe: Packet[Stream]) -> bool:
+    """Return whether an earlier keyframe, other than the first, has tags that a full decode may keep here."""
+    finder = LastingTagFinder(track.stream)
+    if not finder.is_needed or not track.container.is_cheap_to_scan or keyframe.pts is None:
+        return False
+    earlier = {tag for tag, ticks in _find_state_changes(track).tags.items() if ticks < keyframe.pts}
+    return not earlier <= finder.find(keyframe)
 
 
 def _follows_encoder_change(track: VideoFileTrack, keyframe: Packet[Stream]) -> bool:
@@ -258,13 +277,22 @@ def _find_encoder_changes(track: VideoFileTrack) -> list[int]:
 
 
 @cached_scan(max_hours=1024)
-def _find_parameter_set_changes(track: VideoFileTrack) -> list[int]:
-    """Return the PTS of the keyframes whose parameter sets differ from the header's. Reads every keyframe."""
+def _find_state_changes(track: VideoFileTrack) -> _StateChanges:
+    """Reads every keyframe."""
     parser = NalParser.from_stream(track.stream)
-    assert parser is not None
+    finder = LastingTagFinder(track.stream)
     header = track.stream.codec_context.extradata or b""
-    keyframes = _read_indexed_keyframes(track)
-    return [pts for pts, packet in keyframes if any(sets not in header for sets in parser.parameter_sets(packet))]
+    changes = _StateChanges([], {})
+    first_tags = None
+    for pts, packet in _read_indexed_keyframes(track):
+        if parser is not None and any(sets not in header for sets in parser.parameter_sets(packet)):
+            changes.parameter_sets.append(pts)
+        tags = finder.find(packet)
+        if first_tags is None:
+            first_tags = tags
+        for tag in tags - first_tags:
+            changes.tags.setdefault(tag, pts)
+    return changes
 
 
 def _read_indexed_keyframes(track: VideoFileTrack) -> Iterator[tuple[int, Packet[Stream]]]:
@@ -272,9 +300,10 @@ def _read_indexed_keyframes(track: VideoFileTrack) -> Iterator[tuple[int, Packet
     with log_and_ignore(FFMPEG_ERRORS, log, "The scan of keyframes ended early"):
         handle, stream = track.container.handle, track.stream
         handle.seek(0)  # FFmpeg loads a Matroska index only on the first seek
-        # Copy the timestamps before reading packets, which can invalidate the index entries before PyAV 18.1.1.
+        # Copy the timestamps, because reading packets may extend the index.
         keyframes = [entry.timestamp for entry in stream.index_entries if entry.is_keyframe]
-        for timestamp in keyframes:
+        step = SCANNED_MJPEG_STEP if track.codec == "mjpeg" else 1
+        for timestamp in keyframes[::step]:
             handle.seek(timestamp, stream=stream)
             for packet in islice(iter_packets(handle, stream), 1):
                 if packet.pts is not None:

@@ -33,6 +33,7 @@ from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS, decode_track
 from ..containers.scan_cache import ScanCache
 from ..parsers.h264 import NalParser
+from ..parsers.lasting_tags import LastingTagFinder
 from ..source import Frame
 from ..timeline.timestamps import CLOCK_RESET_SECONDS, FRAME_COUNT_TOLERANCE, LONG_HOLD_SECONDS
 from ..video.video_metadata import MAX_FRAME_COUNT_ERROR
@@ -81,6 +82,7 @@ class _Scan:
     is_reordered: bool = False
     parameter_sets: tuple[bytes, ...] | None = None  # of the first keyframe; None before that keyframe
     is_old_x264: bool = False  # according to the first keyframe
+    tags: frozenset[bytes] = frozenset()  # of the first keyframe
     last_dts: int | None = None
     first_step: int | None = None  # the ticks between the first two packets
     uneven_dts: int | None = None  # of the first packet that follows another step
@@ -189,6 +191,7 @@ class _Scanner:
         self._track = track
         self._scan = scan
         self._parser = NalParser.from_stream(track.stream)
+        self._tag_finder = LastingTagFinder(track.stream)
         self._has_b_frames = bool(track.stream.codec_context.has_b_frames)
         self._uses_dts = track.decoding_times.uses_dts
         time_base = get_time_base(track.stream)
@@ -242,9 +245,13 @@ class _Scanner:
         scan = self._scan
         parameter_sets = () if self._parser is None else self._parser.parameter_sets(packet)
         is_old_x264 = None if self._parser is None else self._parser.is_old_x264(packet)
+        tags = self._tag_finder.find(packet)
         if scan.parameter_sets is None:
             scan.parameter_sets = parameter_sets
             scan.is_old_x264 = bool(is_old_x264)
+            scan.tags = tags
+        if not tags <= scan.tags:
+            return False
         if not set(parameter_sets) <= set(scan.parameter_sets) or is_old_x264 not in (None, scan.is_old_x264):
             return False
         if packet.pts is None or packet.dts is None or packet.pos is None:
