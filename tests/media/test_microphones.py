@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import wave
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.recordings import H264, RATE, find_pitch, picture, tone
 from support.warning_lists import assert_warnings
 from video_features import SegmentRow, cut, load, open_video
+from video_features.media.audio.audio_track import AudioFileTrack
 
 pytestmark = needs_ffmpeg
 
@@ -105,6 +107,65 @@ def test_silent_track_never_wins(options: str, tmp_path: Path) -> None:
     path = write_tracks(tmp_path / "a.mov", SILENCE, tone(2, 900), options=options)
     assert find_pitch(listen(path)) == 900
     assert find_pitch(listen(path, as_stored=True)) == 0
+
+
+LONG_SECONDS = 64  # its excerpts start at even seconds
+
+
+def burst(hertz: int) -> str:
+    """A tone that lies between two excerpts."""
+    return f"-f lavfi -i aevalsrc=0.5*sin(2*PI*{hertz}*t)*between(t\\,40.7\\,41.5):s=8000:d={LONG_SECONDS}"
+
+
+def write_long(path: Path, *inputs: str, options: str) -> Path:
+    ffmpeg(f"-f lavfi -i sine=f=300:r=8000:d={LONG_SECONDS}", *inputs, options, path)
+    return path
+
+
+def as_lfe(name: str) -> str:
+    return f"-filter_complex [0][1]amerge,pan=5.1|FL=c0|LFE=c1 -c:a {name}"
+
+
+@pytest.mark.parametrize(
+    ("name", "second", "options"),
+    [
+        ("a.mkv", burst(60), as_lfe("flac")),
+        ("a.mov", burst(0), "-map 1 -map 0 -c:a pcm_s16le"),
+        ("a.mkv", f"-f lavfi -i sine=f=900:r=8000:d={LONG_SECONDS}", "-map 0 -map 1 -c:a flac"),
+    ],
+    ids=["subwoofer", "silent track", "two microphones"],
+)
+def test_short_range_decodes_little_of_a_long_file(
+    name: str, second: str, options: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = write_long(tmp_path / name, second, options=options)
+    seconds_by_stream = Counter[int]()
+    to_samples = AudioFileTrack._to_samples
+
+    def count(track: AudioFileTrack, frame: Any) -> Any:
+        seconds_by_stream[track.stream.index] += frame.samples / frame.sample_rate
+        return to_samples(track, frame)
+
+    monkeypatch.setattr(AudioFileTrack, "_to_samples", count)
+    samples = listen(path, start_seconds=55, end_seconds=57)
+    assert 2 <= max(seconds_by_stream.values()) < LONG_SECONDS / 3
+    np.testing.assert_allclose(samples, listen(path)[55 * RATE : 57 * RATE], atol=1e-6)
+
+
+@pytest.mark.parametrize(("hertz", "is_heard"), [(60, False), (900, True)])
+def test_brief_microphone_is_heard_in_the_same_mix(hertz: int, is_heard: bool, tmp_path: Path) -> None:
+    bass_only = "-filter_complex [0][1]amerge,pan=5.1|FL=c0|LFE=c1,lowpass=100:c=LFE -c:a flac"
+    path = write_long(tmp_path / "a.flac", burst(hertz), options=as_lfe("flac") if is_heard else bass_only)
+    whole = listen(path)
+    for start in (10, 40.6):
+        samples = listen(path, start_seconds=start, end_seconds=start + 1)
+        np.testing.assert_allclose(samples, whole[round(start * RATE) :][:RATE], atol=1e-6)
+    assert (measure_amplitude(samples, hertz) > 0.05) == is_heard
+
+
+def test_brief_audio_wins_over_a_silent_track(tmp_path: Path) -> None:
+    path = write_long(tmp_path / "a.mov", burst(0), burst(900), options="-map 1 -map 2 -c:a pcm_s16le")
+    assert find_pitch(listen(path, start_seconds=40.7, end_seconds=41.5)) == 900
 
 
 def test_timecode_track_is_not_mixed_in(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from ..errors import MediaError, NotApplicableError
 from .audio.ambisonics import find_omnidirectional_channel
 from .audio.audio_track import AudioFileTrack
 from .audio.channel_layouts import measure_downmix_weights
-from .audio.omitted_channels import scan_omitted_microphones
+from .audio.omitted_channels import may_omit_microphones, scan_omitted_channels
 from .containers.late_audio import FullyProbedContainer
 from .containers.media_file import MediaFile
 from .containers.stream_selection import select_by_header
@@ -116,4 +116,4 @@ def omitted_microphones(source: MediaSource, options: ReadOptions) -> bool:
     if track.layout == f"{track.channels} channels":
         guessed = measure_downmix_weights(track.layout, track.channels)
         return guessed is not None and not np.allclose(guessed, 1 / track.channels)
-    return bool(scan_omitted_microphones(track))
+    return may_omit_microphones(track) and bool(scan_omitted_channels(track, reads_all=True).microphones)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Set
+from collections.abc import Iterable
 from fractions import Fraction
 from functools import cached_property
 
@@ -13,7 +13,7 @@ from av.audio.layout import AudioLayout
 from ..source import INT16_FULL_SCALE, AudioChunk, AudioTrack
 from .audio_track import AudioFileTrack
 from .channel_layouts import choose_mono_weights, measure_downmix_weights, mix_channels
-from .omitted_channels import find_omitted_microphones, scan_omitted_microphones
+from .omitted_channels import inspect_omitted_channels, may_omit_microphones, scan_omitted_channels
 from .phase_cancellation import TimeRange, find_cancelled_ranges, measure_pieces
 
 MonoSamples = npt.NDArray[np.float32]
@@ -28,7 +28,7 @@ class Downmixer:
     def __init__(self, track: AudioTrack | None = None, channels: str = "mean", *, in_16_bits: bool = False) -> None:
         self.settings = channels, in_16_bits
         self._track = track
-        self._live_microphones: set[int] = set()  # see `_find_microphones`
+        self._live_microphones: set[int] = set()  # each counts from the first chunk on in which it holds more than bass
 
     def mix(self, chunk: AudioChunk) -> MonoSamples:
         """Mix a chunk to mono: (n, channels) → (n,)."""
@@ -61,23 +61,19 @@ class Downmixer:
         weights = choose_mono_weights(chunk, count)
         if weights.all() or chunk.omnidirectional_channel is not None:
             return weights
-        microphones = [channel for channel in self._find_microphones(chunk) if channel < count and not weights[channel]]
-        if not microphones:
+        track = self._file_track
+        if track is None:
+            self._live_microphones |= inspect_omitted_channels(chunk).microphones
+            return _add_channels(weights, self._live_microphones, keeps_sum=True)
+        if not may_omit_microphones(track):
             return weights
-        weights = weights.copy()
-        weights[microphones] = weights[weights > 0].mean()
-        return weights / weights.sum()
-
-    def _find_microphones(self, chunk: AudioChunk) -> Set[int]:
-        """In a live source, a channel counts from the first chunk on in which it holds more than bass."""
-        if self._scanned_microphones is not None:
-            return self._scanned_microphones
-        self._live_microphones |= find_omitted_microphones(chunk)
-        return self._live_microphones
-
-    @cached_property
-    def _scanned_microphones(self) -> frozenset[int] | None:
-        return None if self._file_track is None else scan_omitted_microphones(self._file_track)
+        in_excerpts = scan_omitted_channels(track, reads_all=False)
+        weights = _add_channels(weights, in_excerpts.microphones, keeps_sum=True)
+        is_undecided = not in_excerpts.audible and not weights.all()
+        if is_undecided and inspect_omitted_channels(chunk).audible:
+            # The other weights must stay as they are in the chunks where these channels are silent.
+            return _add_channels(weights, scan_omitted_channels(track, reads_all=True).microphones, keeps_sum=False)
+        return weights
 
     @property
     def _file_track(self) -> AudioFileTrack | None:
@@ -104,6 +100,16 @@ class Downmixer:
             return names.index(name) if name in names else default
         powers = self._track.channel_powers.get(count) if isinstance(self._track, AudioFileTrack) else None
         return int(np.argmax(chunk.waveform.var(axis=0) if powers is None else powers))
+
+
+def _add_channels(weights: MonoSamples, channels: Iterable[int], *, keeps_sum: bool) -> MonoSamples:
+    """Give those of the channels that have no weight the mean weight of the others."""
+    omitted = [channel for channel in channels if channel < len(weights) and not weights[channel]]
+    if not omitted:
+        return weights
+    weights = weights.copy()
+    weights[omitted] = weights[weights > 0].mean()
+    return weights / weights.sum() if keeps_sum else weights
 
 
 def _note_correction(chunk: AudioChunk) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from fractions import Fraction
 from typing import TYPE_CHECKING, cast
@@ -42,6 +42,10 @@ class MergedAudioTrack(AudioFileTrack):
         self.channels = len(self._channels)
         self.layout = f"{self.channels} channels"
         self._position: int | None = None  # of the next sample, where sample 0 is at 0 s
+
+    @property
+    def single_tracks(self) -> list[AudioFileTrack]:
+        return [channel.track for channel in self._channels.values()]
 
     def decode(self, packet: Packet[Stream]) -> Iterator[AudioChunk]:
         channel = self._channels[packet.stream_index]
@@ -89,10 +93,29 @@ class MergedAudioTrack(AudioFileTrack):
             first = min(channel.pieces[0][0] for channel in self._channels.values() if channel.pieces)
         while stop - first >= (1 if is_last else length):
             self._position = end = min(stop, first + length)
-            waveform = np.stack([channel.take(first, end) for channel in self._channels.values()], axis=1)
-            times = Fraction(first, self.rate), Fraction(end, self.rate)
-            yield AudioChunk(*times, self.rate, waveform=waveform, layout=self.layout, warnings=self.container.warnings)
+            yield self._stack(self._channels.values(), first, end)
             first = end
+
+    def merge_passes(self, passes: Sequence[tuple[int, Iterator[AudioChunk]]]) -> Iterator[AudioChunk]:
+        """Merge separate passes over the `single_tracks`, each with the index of its first sample, from the latest start."""
+        channels = [_Channel(channel.track) for channel in self._channels.values()]
+        for channel, (start, _) in zip(channels, passes, strict=True):
+            channel.stop = start
+        first = max(start for start, _ in passes)
+        while True:
+            stop = first + round(MIN_CHUNK_SECONDS * self.rate)
+            for channel, (_, chunks) in zip(channels, passes, strict=True):
+                channel.extend_until(stop, chunks)
+            stop = min(stop, max(channel.stop or 0 for channel in channels))
+            if stop <= first:
+                return
+            yield self._stack(channels, first, stop)
+            first = stop
+
+    def _stack(self, channels: Iterable[_Channel], first: int, stop: int) -> AudioChunk:
+        waveform = np.stack([channel.take(first, stop) for channel in channels], axis=1)
+        times = Fraction(first, self.rate), Fraction(stop, self.rate)
+        return AudioChunk(*times, self.rate, waveform=waveform, layout=self.layout, warnings=self.container.warnings)
 
 
 class _Channel:
@@ -113,6 +136,13 @@ class _Channel:
             first = round(chunk.seconds * chunk.rate) if self.stop is None else self.stop  # chunks have no gaps
             self.pieces.append((first, chunk.waveform.mean(axis=1)))
             self.stop = first + len(chunk.waveform)
+
+    def extend_until(self, stop: int, chunks: Iterator[AudioChunk]) -> None:
+        while (self.stop or 0) < stop:
+            chunk = next(chunks, None)
+            if chunk is None:
+                return
+            self.extend([chunk])
 
     def take(self, first: int, stop: int) -> npt.NDArray[np.float32]:
         """Return the samples [first, stop), with silence where the stream has none, and forget the earlier ones."""

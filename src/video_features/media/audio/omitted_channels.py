@@ -1,58 +1,73 @@
 """Finds microphones in the channels that a downmix omits.
 
 A downmix leaves out the subwoofer (LFE). But FLAC, sox and many recorders declare 5.1 for any six channels, so the
-layout alone does not prove that this channel has only bass.
+layout alone does not prove that this channel has only bass. Excerpts of the track decide. Only if the channel is
+silent in all of them, and is then heard elsewhere, is the whole track decoded.
 """
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 import numpy as np
 import numpy.typing as npt
 
-from ..containers.file_track import decode_track
 from ..containers.scan_cache import ScanCache
-from ..source import AudioChunk, SourceWarnings
+from ..source import AudioChunk
 from .audio_track import AudioFileTrack
 from .channel_layouts import choose_mono_weights
+from .excerpts import iter_all_chunks, iter_excerpts
 
 NARROW_LFE_CODECS = {"aac", "aac_latm", "ac3", "eac3"}  # these cannot store more than bass in that channel
 MAX_BASS_HZ = 250  # an octave above the subwoofer's range, which leaves room for the slope of its filter
 MIN_POWER = 1e-7  # −70 dB of full scale
 MIN_SHARE_ABOVE_BASS = 0.1  # of the channel's power. The attack of a drum has less
 
-_channels_by_track = ScanCache[frozenset[int]](max_hours=1024)
+
+class OmittedChannels(NamedTuple):
+    """Of the channels that a layout's downmix omits, those that are not silent, and those with more than bass."""
+
+    audible: frozenset[int]
+    microphones: frozenset[int]
 
 
-def find_omitted_microphones(chunk: AudioChunk) -> set[int]:
-    """Return the channels that the layout's downmix omits, although they hold more than bass in this chunk."""
+_channels_by_track = ScanCache[dict[bool, OmittedChannels]](max_hours=1024)  # by whether all audio was read
+
+
+def inspect_omitted_channels(chunk: AudioChunk) -> OmittedChannels:
     if chunk.omnidirectional_channel is not None:
-        return set()
+        return OmittedChannels(frozenset(), frozenset())
     waveform = chunk.waveform
     omitted = np.flatnonzero(choose_mono_weights(chunk, waveform.shape[1]) == 0).tolist()
-    return {channel for channel in omitted if _exceeds_bass(waveform[:, channel], chunk.rate)}
+    audible = frozenset(channel for channel in omitted if waveform[:, channel].var() >= MIN_POWER)
+    microphones = frozenset(channel for channel in audible if _exceeds_bass(waveform[:, channel], chunk.rate))
+    return OmittedChannels(audible, microphones)
 
 
-def scan_omitted_microphones(track: AudioFileTrack) -> frozenset[int]:
-    """Like `find_omitted_microphones`, for a whole track, so that all time ranges get the same mix."""
-    if track.stream.codec_context.codec.canonical_name in NARROW_LFE_CODECS:
-        return frozenset()
-    channels = _channels_by_track.get(track)
-    if channels is None:
-        channels = frozenset()
-        warnings = SourceWarnings(track.container.location)
-        warnings.is_quiet = True  # the pass that uses the audio reports what affects it
-        with track.reopen(warnings) as reopened:
-            for chunk in decode_track(reopened):
-                if isinstance(chunk, AudioChunk):
-                    channels |= find_omitted_microphones(chunk)
-        _channels_by_track.put(track, channels)
-    return channels
+def may_omit_microphones(track: AudioFileTrack) -> bool:
+    return track.stream.codec_context.codec.canonical_name not in NARROW_LFE_CODECS
+
+
+def scan_omitted_channels(track: AudioFileTrack, *, reads_all: bool) -> OmittedChannels:
+    """Inspect excerpts of a track, or all of it. The result is the same for all time ranges."""
+    verdicts = _channels_by_track.get(track) or {}
+    if reads_all not in verdicts:
+        read_chunks = iter_all_chunks if reads_all else iter_excerpts
+        audible = microphones = frozenset[int]()
+        for _, chunk in read_chunks(track.container, [track.stream], {track.stream.index}):
+            if chunk is not None:
+                found = inspect_omitted_channels(chunk)
+                audible |= found.audible
+                microphones |= found.microphones
+        verdicts[reads_all] = OmittedChannels(audible, microphones)
+        _channels_by_track.put(track, verdicts)
+    return verdicts[reads_all]
 
 
 def _exceeds_bass(samples: npt.NDArray[np.float32], rate: int) -> bool:
     power = float(samples.var())
     is_too_short = len(samples) < rate // 20  # for the spectrum to separate bass from the rest
-    if power < MIN_POWER or is_too_short:
+    if is_too_short:
         return False
     window = np.hanning(len(samples))
     spectrum = np.abs(np.fft.rfft((samples - samples.mean()) * window)) ** 2

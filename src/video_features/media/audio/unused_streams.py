@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 import numpy as np
 import numpy.typing as npt
 
-from ..containers.container import Container, get_same_stream
-from ..containers.file_track import decode_tracks
+from ..containers.container import Container
 from ..containers.scan_cache import ScanCache
-from ..source import AudioChunk, ReadOptions, SourceWarnings, Track
+from ..source import AudioChunk
 from .audio_track import AudioFileTrack
+from .excerpts import StreamChunks, iter_all_chunks, iter_excerpts
 
 if TYPE_CHECKING:
     from av.audio.stream import AudioStream
@@ -25,39 +25,37 @@ JUDGED_CHUNKS = 4  # a second of a stream shows whether it is timecode
 TIMECODE_SYNC_WORD = re.compile(rb"LLS{24}LSS")
 MIN_TIMECODE_FPS = 12  # half of the lowest real rate, because the judged audio may begin with silence
 
-_verdicts = ScanCache[bool](max_hours=1024)
+_verdicts = ScanCache[dict[bool, bool]](max_hours=1024)  # {whether all audio was read: whether the stream is used}
 
 
-def drop_unused_streams(container: Container, streams: Sequence[AudioStream]) -> list[AudioStream]:
-    """Return the streams that are not silent, or that cannot be judged. Each is decoded until its silence ends."""
+def drop_unused_streams(container: Container, streams: Sequence[AudioStream], *, reads_all: bool) -> list[AudioStream]:
+    """Return the streams that are not silent, or that cannot be judged. Unless `reads_all`, excerpts decide."""
     if container.is_live or any(stream.codec_context is None for stream in streams):
         return list(streams)
-    warnings = SourceWarnings(container.location)
-    warnings.is_quiet = True  # the pass that uses the audio reports what affects it
-    with container.reopen(warnings=warnings) as reopened:
-        options = ReadOptions(salvage=True)
-        tracks = [AudioFileTrack(reopened, get_same_stream(reopened.handle, stream), options) for stream in streams]
-        is_used = {track: _verdicts.get(track) for track in tracks}
-        unknown = [track for track in tracks if is_used[track] is None]
-        used = _find_used_tracks(reopened, unknown) if unknown else set()
-        for track in unknown:
-            is_used[track] = track in used
-            _verdicts.put(track, track in used)
-    return [stream for stream, track in zip(streams, tracks, strict=True) if is_used[track]]
+    tracks = {stream.index: AudioFileTrack(container, stream) for stream in streams}
+    verdicts = {index: _verdicts.get(track) or {} for index, track in tracks.items()}
+    unknown = [index for index in tracks if reads_all not in verdicts[index]]
+    if unknown:
+        undecided = set(unknown)
+        read_chunks = iter_all_chunks if reads_all else iter_excerpts
+        used = _find_used_streams(read_chunks(container, streams, undecided), undecided)
+        for index in unknown:
+            verdicts[index][reads_all] = index in used
+            _verdicts.put(tracks[index], verdicts[index])
+    return [stream for stream in streams if verdicts[stream.index][reads_all]]
 
 
-def _find_used_tracks(container: Container, tracks: Sequence[AudioFileTrack]) -> set[Track]:
-    undecided: set[Track] = set(tracks)
-    audible: dict[Track, list[AudioChunk]] = {}
+def _find_used_streams(chunks: StreamChunks, undecided: set[int]) -> set[int]:
+    audible: dict[int, list[AudioChunk]] = {}
     failed = set()
-    for track, chunk in decode_tracks(container, undecided, tracks):
-        if not isinstance(chunk, AudioChunk):  # an error, which the pass that uses the audio reports
-            failed.add(track)
-        elif np.ptp(chunk.waveform, axis=0).max() > MAX_SILENT_SWING:
-            audible.setdefault(track, []).append(chunk)
-            if len(audible[track]) == JUDGED_CHUNKS:
-                undecided.discard(track)
-    return failed | {track for track, chunks in audible.items() if not _is_timecode(chunks)}
+    for index, chunk in chunks:
+        if chunk is None:  # the pass that uses the audio reports the error
+            failed.add(index)
+        elif max(np.ptp(channel) for channel in chunk.waveform.T) > MAX_SILENT_SWING:
+            audible.setdefault(index, []).append(chunk)
+            if len(audible[index]) == JUDGED_CHUNKS:
+                undecided.discard(index)
+    return failed | {index for index, judged in audible.items() if not _is_timecode(judged)}
 
 
 def _is_timecode(chunks: Sequence[AudioChunk]) -> bool:

@@ -14,7 +14,7 @@ import logging
 import math
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from fractions import Fraction
 from itertools import chain, islice, pairwise
@@ -28,6 +28,7 @@ from ..._utils.logs import log_and_ignore
 from ...errors import MediaError
 from ..audio.audio_track import FORMATS_WITHOUT_TIMESTAMPS, AudioFileTrack
 from ..audio.downmix import Downmixer
+from ..audio.merged_track import MergedAudioTrack
 from ..audio.resampling import StreamResampler
 from ..containers.container import get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
@@ -161,6 +162,12 @@ def _resample(chunks: Iterator[AudioChunk], rate: int, mixer: Downmixer | None, 
 def _open_pass(track: AudioFileTrack, seconds: Fraction) -> Iterator[_AudioPass]:
     """Start decoding shortly before `seconds` or, if that would be inexact, at the start of the track."""
     seconds = min(seconds, track.end_seconds or seconds)
+    if isinstance(track, MergedAudioTrack) and track.container.is_cheap_to_scan:
+        with ExitStack() as stack:
+            merged = _open_merged_pass(track, seconds, stack)
+            if merged is not None:
+                yield merged
+                return
     if track.stream.codec_context.codec.canonical_name == "mp3" and track.rate < MIN_MPEG1_RATE:
         seconds -= MP3_RESERVOIR_SECONDS  # at low sample rates, a frame's data may lie this far back
     if seconds - track.start_seconds >= MIN_SEEK_SECONDS and _can_skip_packets(track):
@@ -179,6 +186,24 @@ def _open_pass(track: AudioFileTrack, seconds: Fraction) -> Iterator[_AudioPass]
             raise first
         yield _AudioPass(first, chunks, origin=first.seconds, skipped=0)
         reopened.cancel()
+
+
+def _open_merged_pass(track: MergedAudioTrack, seconds: Fraction, stack: ExitStack) -> _AudioPass | None:
+    """Seek in each of the merged streams. Returns None if one of them has to start elsewhere."""
+    passes = []
+    origins = []
+    for single in track.single_tracks:
+        audio = stack.enter_context(_open_pass(single, seconds))
+        if not audio.skipped or audio.first.seconds > seconds:
+            return None
+        origins.append(round(audio.origin * track.rate))
+        passes.append((origins[-1] + audio.skipped, audio.iter_chunks(lambda chunk: None)))
+    chunks = track.merge_passes(passes)
+    first = next(chunks, None)
+    if first is None:
+        return None
+    skipped = round(first.seconds * track.rate) - min(origins)
+    return _AudioPass(first, chunks, Fraction(min(origins), track.rate), skipped)
 
 
 def _can_skip_packets(track: AudioFileTrack) -> bool:
