@@ -13,6 +13,7 @@ from .timeline.segments import Segment
 MAX_LOSS_SECONDS = Fraction(1)  # in one place; a 4 kB disk sector holds half a second of audio at 64 kbit/s
 MAX_LOST_SHARE = 0.25
 MAX_LISTED_RANGES = 10
+SKIPPED_BYTES = "the container is damaged"  # the cause of a loss that FFmpeg passes over without an error
 SALVAGE_HINT = Hint("{salvage} reads what is left", salvage=True)
 
 
@@ -43,10 +44,9 @@ class LostRange(NamedTuple):
     media_type: str
     start: Fraction
     end: Fraction
-    moves_later_times: bool = False  # in AVI, FFmpeg numbers the packets that it finds
 
     def affects(self, segment: Segment) -> bool:
-        return not segment.ends_by(self.start) and (self.moves_later_times or self.end > segment.start)
+        return not segment.ends_by(self.start) and self.end > segment.start
 
 
 def merge_lost_ranges(ranges: Iterable[LostRange], segment: Segment) -> dict[str, list[LostRange]]:
@@ -74,6 +74,4 @@ def _describe(ranges: list[LostRange], media_type: str) -> LossWarning:
         places.append(f"and in {pluralize(len(ranges) - len(places), 'other place')}")
     total = sum(lost.end - lost.start for lost in ranges)
     text = f"{float(total):.2f} s of the {media_type} cannot be decoded, {', '.join(places)}"
-    if any(lost.moves_later_times for lost in ranges):
-        text = f"about {text}. AVI has no timestamps, so all later times may be early"
     return LossWarning(text, media_type)

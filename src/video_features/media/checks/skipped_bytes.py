@@ -6,8 +6,10 @@ A pause in a screen recording looks the same in the timestamps. What differs is 
     a loss      video  audio  au00000000io  video        this chain is broken
 
 Following the chain takes a second read, so it is done only where two packets lie unusually far apart.
-In NUT, the evidence is instead that many bytes between the two packets belong to no stream's packets. ASF and Ogg are
-not checked: their packets have only the position of a large page, which may be mostly padding.
+In NUT, the evidence is instead that many bytes between the two packets belong to no stream's packets.
+
+AVI stores no timestamps, and FFmpeg numbers the packets that it finds. So it does in MXF, if a part of the index is
+lost too. The packets after a loss are therefore moved back to their true times.
 """
 
 from __future__ import annotations
@@ -16,7 +18,7 @@ import io
 import math
 import re
 import struct
-from bisect import bisect_left
+from bisect import bisect_right
 from collections.abc import Callable
 from fractions import Fraction
 from operator import attrgetter
@@ -34,6 +36,7 @@ if TYPE_CHECKING:
     from av.packet import Packet
     from av.stream import Stream
 
+COUNTED_FORMATS = {"avi", "mxf"}
 ALWAYS_CHECKED_SECONDS = Fraction(1, 2)  # a step of this length is checked even if a longer one was intact
 PAUSE_RATIO = 1.5  # unless it is less than this factor longer than the previous step, as in a slideshow
 JITTER_RATIO = 1.2  # distances that exceed an intact distance by less than this factor are not checked
@@ -48,6 +51,10 @@ MATROSKA_SHORT_IDS = bytes.fromhex("a0 a1 a3 a4 a7 ab bf e7 ec 8e 9b fa fb fd") 
 MAX_VINT_BYTES = 8
 MAX_EMPTY_BLOCK_BYTES = 8  # a block that has only its header repeats a frame, and FFmpeg returns no packet for it
 RIFF_HEADER_BYTES = 8
+ASF_FILE_PROPERTIES = bytes.fromhex("a1dcab8c47a9cf118ee400c00c205365")
+ASF_PACKET_SIZE_OFFSET = 92  # in that object
+ASF_PACKET_START = 0x82  # announces two bytes for error correction, which practically all muxers write
+MXF_KEY_START = bytes.fromhex("060e2b34")
 TS_SYNC_BYTE = 0x47
 TS_PAYLOAD_FLAG, TS_ADAPTATION_FLAG, TS_DISCONTINUITY_FLAG = 0x10, 0x20, 0x80
 PACK_START_CODE, END_CODE = 0xBA, 0xB9  # of MPEG program streams
@@ -68,6 +75,7 @@ class SkippedBytes(NamedTuple):
 
     before: PacketPlace
     after: PacketPlace
+    is_estimate: bool = False  # whether the times from `after` on rest on the bit rate, for lack of an index
 
     @property
     def num_bytes(self) -> int:
@@ -88,6 +96,7 @@ class SkipDetector:
         # The largest distances so far between two packets without damage.
         self._longest_step = 0
         self._most_bytes = MAX_HEADER_BYTES
+        self._skipped_ticks = 0  # in `COUNTED_FORMATS`, by how much FFmpeg's timestamps have become early
 
     @classmethod
     def create(cls, container: Container, stream: Stream) -> SkipDetector | None:
@@ -98,7 +107,12 @@ class SkipDetector:
         return cls(container, stream)
 
     def check(self, packet: Packet[Stream], bytes_before: int) -> SkippedBytes | None:
-        """Add the stream's next packet, and return the damage since the previous packet, if there is any."""
+        """Add the stream's next packet, and return the damage since the previous packet, if there is any.
+
+        In `COUNTED_FORMATS`, this corrects the timestamps of the packets after a loss.
+        """
+        if self._skipped_ticks:
+            _delay(packet, self._skipped_ticks)
         previous, position = self._previous, packet.pos
         ticks = packet.pts if self._uses_pts else packet.dts
         if position is None or ticks is None:
@@ -121,10 +135,25 @@ class SkipDetector:
             return None
         before, after = PacketPlace(*previous), PacketPlace(*current)
         if not self._is_intact(before, after):
-            return SkippedBytes(before, after)
+            skipped = SkippedBytes(before, after)
+            return self._restore_times(skipped, packet) if self._container.format in COUNTED_FORMATS else skipped
         self._longest_step = max(self._longest_step, math.ceil(step * JITTER_RATIO))
         self._most_bytes = max(self._most_bytes, math.ceil(num_bytes * JITTER_RATIO))
         return None
+
+    def _restore_times(self, skipped: SkippedBytes, packet: Packet[Stream]) -> SkippedBytes:
+        """Delay the packet after a loss, and all later ones, by the duration of what FFmpeg has not counted."""
+        before, after, _ = skipped
+        if self._container.format == "mxf" and after.ticks - before.ticks > PAUSE_RATIO * (packet.duration or 1):
+            return skipped  # FFmpeg has found the packet in the index
+        ticks = _count_skipped_ticks(self._stream, skipped) if self._container.format == "avi" else None
+        is_estimate = ticks is None
+        if ticks is None:
+            ticks = after.ticks * skipped.num_bytes // (before.position + before.size)
+        _delay(packet, ticks)
+        self._skipped_ticks += ticks
+        self._previous = after = after._replace(ticks=after.ticks + ticks)
+        return SkippedBytes(before, after, is_estimate and ticks > 0)
 
     def _is_intact(self, before: PacketPlace, after: PacketPlace) -> bool:
         if self._container.format == "nut":
@@ -139,17 +168,33 @@ class SkipDetector:
                 return False
 
 
-def estimate_skipped_seconds(stream: Stream, skipped: SkippedBytes) -> Fraction:
-    """Return how much of an AVI's stream was skipped, from the file's index or else from the bit rate so far."""
-    entries, time_base = stream.index_entries, get_time_base(stream)
-    before, after = skipped
-    if len(entries) < 2 or entries[-1].pos < after.position:
-        return after.ticks * time_base * Fraction(skipped.num_bytes, before.position + before.size)
-    first = bisect_left(entries, before.position, key=attrgetter("pos"))
-    stop = bisect_left(entries, after.position - RIFF_HEADER_BYTES, key=attrgetter("pos"))
-    if stream.type == "video":
-        return (entries[stop].timestamp - entries[first].timestamp) * time_base
-    return (stop - first) * (after.ticks - before.ticks) * time_base  # the index of audio may count bytes
+def _delay(packet: Packet[Stream], ticks: int) -> None:
+    if packet.pts is not None:
+        packet.pts += ticks
+    if packet.dts is not None:
+        packet.dts += ticks
+
+
+def _count_skipped_ticks(stream: Stream, skipped: SkippedBytes) -> int | None:
+    """Return the duration of the chunks that an AVI's index lists between two packets, or None without an index."""
+    entries = stream.index_entries
+    first, stop = (_find_avi_chunk(stream, packet.position) for packet in (skipped.before, skipped.after))
+    if first is None or stop is None or stop == len(entries) - 1:  # FFmpeg also indexes the chunks that it has read
+        return None
+    first = min(first + 1, stop)
+    length: int = entries[stop].timestamp - entries[first].timestamp
+    counts_bytes = stream.type == "audio" and entries[first + 1].timestamp - entries[first].timestamp == entries[first].size
+    if counts_bytes and stream.codec_context.bit_rate:
+        return round(Fraction(8 * length, stream.codec_context.bit_rate) / get_time_base(stream))
+    return length
+
+
+def _find_avi_chunk(stream: Stream, position: int) -> int | None:
+    """Return the number of the index entry whose chunk holds this byte."""
+    entries = stream.index_entries
+    number = bisect_right(entries, position, key=attrgetter("pos")) - 1
+    is_inside = number >= 0 and position < entries[number].pos + RIFF_HEADER_BYTES + entries[number].size
+    return number if is_inside else None
 
 
 def has_unread_end(container: Container, last_packet: Packet[Stream] | None) -> bool:
@@ -225,15 +270,61 @@ def _is_flv_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: 
 
 
 def _is_avi_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
-    for packet in (before, after):  # FFmpeg splits and joins some audio chunks, whose packets then prove nothing
-        if unpack_at(file, packet.position - 4, "<I") != (packet.size,):
-            return True
-    position = before.position - RIFF_HEADER_BYTES
-    while position < after.position - RIFF_HEADER_BYTES:
+    position, stop = (_find_avi_header(file, stream, packet) for packet in (before, after))
+    if position is None or stop is None:
+        return True
+    while position < stop:
         chunk, position = parse_riff_chunk(file, position)
         if chunk.name in (b"LIST", b"RIFF"):
             position = chunk.start + 4  # the list's type precedes its chunks
-    return position == after.position - RIFF_HEADER_BYTES
+    return position == stop
+
+
+def _find_avi_header(file: IO[bytes], stream: Stream, packet: PacketPlace) -> int | None:
+    """Return the position of a packet's chunk. FFmpeg splits and joins some audio chunks, which only the index shows."""
+    if unpack_at(file, packet.position - 4, "<I") == (packet.size,):
+        return packet.position - RIFF_HEADER_BYTES
+    number = _find_avi_chunk(stream, packet.position)
+    if number is None:
+        return None
+    entry = stream.index_entries[number]
+    return entry.pos if unpack_at(file, entry.pos + 4, "<I") == (entry.size,) else None
+
+
+def _is_asf_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
+    """A position is that of one of the file's packets, which all have the same size."""
+    properties = file.read(HEADER_BYTES).find(ASF_FILE_PROPERTIES)
+    if properties < 0:
+        return True
+    (size,) = unpack_at(file, properties + ASF_PACKET_SIZE_OFFSET, "<I")
+    if not size or (after.position - before.position) % size:
+        return True
+    starts = (unpack_at(file, position, "B")[0] for position in range(before.position, after.position, size))
+    return next(starts) != ASF_PACKET_START or all(start == ASF_PACKET_START for start in starts)
+
+
+def _is_ogg_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
+    """A position is that of a page."""
+    position = before.position
+    while position < after.position:
+        name, num_segments = unpack_at(file, position, "4s22xB")
+        if name != b"OggS":
+            return position == before.position
+        position = file.tell() + num_segments + sum(file.read(num_segments))
+    return True
+
+
+def _is_mxf_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
+    """Each element has a key and a length. A packet without a key is a piece of one long element."""
+    position = before.position
+    while position < after.position:
+        key_start, length = unpack_at(file, position, "4s12xB")
+        if key_start != MXF_KEY_START:
+            return position == before.position
+        if length & 0x80:  # the number of bytes that hold the length
+            length = int.from_bytes(file.read(length & 0x7F))
+        position = file.tell() + length
+    return True
 
 
 def _is_program_stream_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
@@ -305,8 +396,11 @@ def _has_discontinuity_flag(packets: npt.NDArray[np.uint8]) -> npt.NDArray[np.bo
 # Each returns whether a file is intact between two packets, or raises struct.error if it is not.
 CHAIN_CHECKS: dict[str, Callable[[IO[bytes], Stream, PacketPlace, PacketPlace], bool]] = {
     MATROSKA: _is_matroska_intact,
+    "asf": _is_asf_intact,
     "avi": _is_avi_intact,
     "flv": _is_flv_intact,
     "mpeg": _is_program_stream_intact,
     "mpegts": _is_transport_stream_intact,
+    "mxf": _is_mxf_intact,
+    "ogg": _is_ogg_intact,
 }

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from ..._utils.logs import log_and_ignore
 from ..._utils.signals import raise_if_stopped
 from ...errors import MediaError
+from ..checks.skipped_bytes import COUNTED_FORMATS, SkipDetector
 from ..containers.container import get_time_base, iter_packets
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
 from ..containers.file_track import BROADCAST_FORMATS, decode_track
@@ -192,6 +193,8 @@ class _Scanner:
         self._scan = scan
         self._parser = NalParser.from_stream(track.stream)
         self._tag_finder = LastingTagFinder(track.stream)
+        is_counted = track.container.format in COUNTED_FORMATS  # then the timestamps do not show a loss
+        self._skip_detector = SkipDetector.create(track.container, track.stream) if is_counted else None
         self._has_b_frames = bool(track.stream.codec_context.has_b_frames)
         self._uses_dts = track.decoding_times.uses_dts
         time_base = get_time_base(track.stream)
@@ -216,6 +219,8 @@ class _Scanner:
     def _try_add(self, packet: Packet[Stream]) -> bool:
         """Add a packet, or return False if it is irregular."""
         scan = self._scan
+        if self._skip_detector is not None and self._skip_detector.check(packet, bytes_before=0):
+            return False
         dts = packet.dts
         pts = dts if self._uses_dts else packet.pts
         if pts is None or dts is None or not self._are_regular(pts, dts):
