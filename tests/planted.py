@@ -201,10 +201,10 @@ FAULTS = [
         "media/test_salvage.py -k saved_loss",
     ),
     Fault(
-        "salvage: a time range after a hole in an AVI gets no warning",
-        "media/losses.py",
-        "(self.moves_later_times or self.end > segment.start)",
-        "self.end > segment.start",
+        "salvage: the frames after a hole in an AVI come early",
+        "media/checks/skipped_bytes.py",
+        "self._skipped_ticks += ticks",
+        "pass",
         "media/test_salvage.py -k after_a_hole",
     ),
     Fault(

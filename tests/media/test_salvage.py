@@ -14,6 +14,7 @@ import numpy as np
 import pytest
 
 from support.media.damaged_files import (
+    FORMATS,
     FPS,
     FRAMES,
     RATE,
@@ -260,17 +261,54 @@ def test_a_gap_after_a_dropped_frame_gets_no_time_steps(tmp_path):
 @pytest.mark.slow
 def test_audio_in_skipped_bytes_is_a_saved_loss(tmp_path):
     path = erase_packets(write_recording(tmp_path, "h264.mkv"), 50, 100)
-    check_line(f"extract loudness {path.name} -o out")
+    check_line(f"extract loudness {path.name} -o out --salvage")
     assert_warnings(load_features("out", video=path.name).warnings, "the audio timestamps have 1 gap")
     assert status("out")[0].videos_with_losses == [str(path)]
 
 
-def test_a_time_range_after_a_hole_in_an_avi_may_be_early():
+def read_indices(path, **options):
+    """Return {a frame's start in frames: the index that it shows} for the frames that start a GOP."""
+    with open_source(path) as source:
+        frames = iter_samples(source, source.frame_track(ReadOptions(**options)))
+        return {round(frame.seconds * FPS): read_index(frame.rgb[:32]) for frame in frames if frame.is_keyframe}
+
+
+@pytest.mark.sample(quick=["h264.mkv", "mpeg4.avi"], ci=9)
+@pytest.mark.parametrize("name", [name for name in FORMATS if not name.endswith((".mp4", ".mov"))])
+def test_a_long_hole_fails_and_salvage_keeps_the_times(tmp_path, name):
+    path = write_recording(tmp_path, name)
+    intact = read_indices(path)
+    with open_video(path) as video:
+        audio = video.get_audio(RATE)
+    erase_packets(path, 55, 95)
+    with pytest.raises(MediaError, match="salvage=True reads what is left"):
+        read(path)
+    with pytest.raises(MediaError, match="salvage=True reads what is left"), open_video(path) as video:
+        video.get_audio(RATE)
+    salvaged = read_indices(path, salvage=True)
+    assert len(salvaged) >= len(intact) - 2 and salvaged.items() <= intact.items()
+    assert 3 not in load("colour", fps=1, salvage=True).extract(path).start_seconds.round()
+    with open_video(path, salvage=True) as video:
+        assert len(video.get_audio(RATE)) == pytest.approx(len(audio), abs=RATE / 50)
+
+
+@pytest.mark.parametrize("name", ["a.mkv", "a.avi"])
+def test_a_short_hole_is_skipped_and_later_frames_keep_their_times(name):
+    path = write_plain(name, 200)
+    start, stop = (find_position(path, packet) - 8 for packet in (50, 60))
+    starts, warnings = read(overwrite(path, start, bytes(stop - start)))
+    assert starts[-100:] == list(range(100, 200))
+    assert parse_total(warnings) == pytest.approx(len(list_missing(starts, 200)) / FPS)
+
+
+def test_a_time_range_after_a_hole_in_an_avi_has_its_own_frames():
     path = write_plain("a.avi", 200)
+    expected = load("colour").extract(path, start_seconds=4, end_seconds=5)
     start, stop = (find_position(path, packet) - 8 for packet in (25, 50))
     overwrite(path, start, bytes(stop - start))
     features = load("colour").extract(path, start_seconds=4, end_seconds=5)
-    assert_warnings(features.warnings, "all later times may be early")
+    np.testing.assert_array_equal(features.embeddings, expected.embeddings)
+    assert features.warnings == ()
 
 
 def test_a_pause_after_a_bad_packet_is_no_loss():
@@ -278,12 +316,6 @@ def test_a_pause_after_a_bad_packet_is_no_loss():
     path = write_video(Path("a.mp4"), frames, codec="mpeg4", pts=lambda k: k if k < 22 else k + 100)
     _, warnings = read(spoil_packets(path, [19]))
     assert warnings[-1] == "0.04 s of the video cannot be decoded, from 0.76 s to 0.80 s"
-
-
-def test_skipped_bytes_keep_the_previous_frame_on_screen_even_with_salvage():
-    path = erase_packets(write_plain("a.mkv", 200), 50, 100)
-    default, salvaged = (load("colour", fps=1, salvage=salvage).extract(path) for salvage in (False, True))
-    assert default.start_seconds.tolist() == salvaged.start_seconds.tolist() == list(range(8))
 
 
 @pytest.mark.slow
@@ -295,20 +327,20 @@ def test_lost_transport_packets_are_reported(tmp_path):
     video_packets = [at for at in range(start, stop, 188) if data[at + 1] & 0x1F == 1 and data[at + 2] == 0]
     kept = data[video_packets[-1] : video_packets[-1] + 188] if len(video_packets) % 16 == 0 else b""
     path.write_bytes(data[:start] + kept + data[stop:])
-    assert parse_total(read(path)[1]) == 2
+    assert parse_total(read(path, salvage=True)[1]) == 2
 
 
 @pytest.mark.parametrize("has_index", [True, False])
-def test_later_times_of_an_avi_may_be_early(tmp_path, has_index):
+def test_later_times_of_an_avi_are_estimates_only_without_its_index(tmp_path, has_index):
     path = write_plain("a.avi", 200)
     start, stop = (find_position(path, packet) - 8 for packet in (50, 100))
     overwrite(path, start, bytes(stop - start))
     if not has_index:
         overwrite(path, path.read_bytes().rindex(b"idx1"), b"JUNK")
-    starts, warnings = read(path)
-    assert starts == list(range(150)) and parse_total(warnings) == pytest.approx(2, abs=0 if has_index else 0.5)
-    assert_warnings(warnings[-1:], "from 2.00 s to ")
-    assert warnings[-1].endswith("all later times may be early")
+    starts, warnings = read(path, salvage=True)
+    assert starts == pytest.approx([*range(50), *range(100, 200)], abs=0 if has_index else 2)
+    estimate = [] if has_index else ["after 1.96 s are estimates"]
+    assert_warnings(warnings, *estimate, "from 2.00 s to ")
 
 
 @pytest.mark.slow

@@ -69,6 +69,13 @@ def find_audio_offsets(container: Container, stream: AudioStream) -> list[Fracti
     return [offsets[_find_nearest(video_parts, part)] for part in parts[stream.index][1:]]
 
 
+def may_have_offsets(container: Container, stream: AudioStream) -> bool:
+    """Return False if `find_audio_offsets` finds none. A remote file is not read for this."""
+    if container.format not in JOINABLE_FORMATS:
+        return False
+    return not container.is_cheap_to_scan or bool(find_audio_offsets(container, stream))
+
+
 def _find_video(container: Container, audio: AudioStream) -> VideoStream | None:
     """Return the first video stream that shares the audio's clock, which is that of its program."""
     programs = [{stream.index for stream in program.streams} for program in container.handle.programs]

@@ -92,6 +92,7 @@ class SkipDetector:
         self._always_checked_ticks = ALWAYS_CHECKED_SECONDS // get_time_base(stream)
         # The fields of a `PacketPlace`. Creating one for each packet would slow down a scan by a fifth.
         self._previous: tuple[int, int, int, int] | None = None
+        self._first: PacketPlace | None = None
         self._previous_step = 0  # in ticks
         # The largest distances so far between two packets without damage.
         self._longest_step = 0
@@ -119,6 +120,7 @@ class SkipDetector:
             return None
         if previous is None:
             self._previous = position, packet.size, ticks, bytes_before
+            self._first = PacketPlace(*self._previous)
             return None
         previous_position, previous_size, previous_ticks, _ = previous
         if self._uses_pts and ticks < previous_ticks:
@@ -149,7 +151,8 @@ class SkipDetector:
         ticks = _count_skipped_ticks(self._stream, skipped) if self._container.format == "avi" else None
         is_estimate = ticks is None
         if ticks is None:
-            ticks = after.ticks * skipped.num_bytes // (before.position + before.size)
+            first = self._first or before
+            ticks = (after.ticks - first.ticks) * skipped.num_bytes // (before.position + before.size - first.position)
         _delay(packet, ticks)
         self._skipped_ticks += ticks
         self._previous = after = after._replace(ticks=after.ticks + ticks)
@@ -183,7 +186,9 @@ def _count_skipped_ticks(stream: Stream, skipped: SkippedBytes) -> int | None:
         return None
     first = min(first + 1, stop)
     length: int = entries[stop].timestamp - entries[first].timestamp
-    counts_bytes = stream.type == "audio" and entries[first + 1].timestamp - entries[first].timestamp == entries[first].size
+    counts_bytes = (
+        stream.type == "audio" and entries[first + 1].timestamp - entries[first].timestamp == entries[first].size
+    )
     if counts_bytes and stream.codec_context.bit_rate:
         return round(Fraction(8 * length, stream.codec_context.bit_rate) / get_time_base(stream))
     return length
@@ -296,8 +301,8 @@ def _is_asf_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: 
     properties = file.read(HEADER_BYTES).find(ASF_FILE_PROPERTIES)
     if properties < 0:
         return True
-    (size,) = unpack_at(file, properties + ASF_PACKET_SIZE_OFFSET, "<I")
-    if not size or (after.position - before.position) % size:
+    size, max_size = unpack_at(file, properties + ASF_PACKET_SIZE_OFFSET, "<II")
+    if not size or size != max_size:
         return True
     starts = (unpack_at(file, position, "B")[0] for position in range(before.position, after.position, size))
     return next(starts) != ASF_PACKET_START or all(start == ASF_PACKET_START for start in starts)
