@@ -333,10 +333,10 @@ class SourceWarnings:
         return merge_lost_ranges(self.lost_ranges.copy(), Segment()).get(media_type, [])
 
     def list_gaps(self, media_types: Collection[str]) -> list[tuple[Fraction, Fraction]]:
-        """Return the lost time ranges that affect `segment`, except those that leave no gap in the timestamps."""
+        """Return the lost time ranges that affect `segment`."""
         by_type = merge_lost_ranges(self.lost_ranges | self.skipped_ranges, self.segment)
         ranges = [lost for media_type in media_types for lost in by_type.get(media_type, [])]
-        return [(lost.start, lost.end) for lost in ranges if not lost.moves_later_times]
+        return [(lost.start, lost.end) for lost in ranges]
 
     def _describe_lost_ranges(self) -> list[LossWarning]:
         return describe_lost_ranges(self.lost_ranges.copy(), self.segment) if self.lost_ranges else []

@@ -23,7 +23,6 @@ from ..checks.skipped_bytes import (
     MAX_HEADER_BYTES,
     SkipDetector,
     SkippedBytes,
-    estimate_skipped_seconds,
     has_unread_end,
     has_unread_fragments,
 )
@@ -85,7 +84,6 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
         self.decoded_until: Fraction | None = None  # seconds; None before the first sample
         self.has_read_all_packets = False  # if True, only the buffered samples and the final checks remain
         self.is_salvaged = False  # True once more was lost than the limits allow
-        self._skipped_seconds = Fraction(0)  # in AVI: by how much the times have become early
         self._start_ticks = container.start_ticks(stream)
         self._error: Exception | None = None  # the first error after the last decoded sample
         self._failed_pts: int | None = None  # the PTS of the packet that caused the error
@@ -216,14 +214,12 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
 
     def note_skipped_bytes(self, skipped: SkippedBytes) -> None:
         """Called before `decode` if the demuxer has skipped damaged bytes to reach the packet."""
-        if self.container.format != "avi":
-            return
-        seconds = estimate_skipped_seconds(self.stream, skipped)
-        if seconds:
-            start = self._to_seconds(skipped.after.ticks) + self._skipped_seconds
-            lost = LostRange(self.kind, start, start + seconds, moves_later_times=True)
-            self.container.warnings.lost_ranges.add(lost)
-            self._skipped_seconds += seconds
+        if skipped.is_estimate:
+            start = self.container.to_seconds(self.stream, skipped.before.ticks)
+            self.warn_about_loss(
+                f"the times of the {self.kind} after {float(start):.2f} s are estimates, because the file is damaged "
+                "there and has no index"
+            )
 
     def note_resync(self) -> None:
         """Called if the demuxer has searched many bytes without finding a packet."""
@@ -346,8 +342,6 @@ class FileTrack[S, StreamT: VideoStream | AudioStream]:
         if self.lacks_bytes() or self._is_data_missing(declared, end, MAX_MISSING_SECONDS):
             self._salvage_up_to(end, MediaError(f"{self.container.location}: truncated: it {ends_early}"))
             self.warn_about_loss(f"the file is truncated: the {self.kind} {ends_early}")
-        elif end + self._skipped_seconds + MAX_LOST_SECONDS >= declared:
-            return  # the skipped chunks of an AVI, which are reported, explain the difference
         elif file_end + MAX_LOST_SECONDS < declared and has_unread_end(self.container, self._last_packet):
             self.warn_about_loss(f"the {self.kind} {ends_early}")
         else:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from ...errors import MediaError
 from ..audio.audio_track import AudioFileTrack
+from ..audio.joined_parts import may_have_offsets
 from ..audio.merged_track import MergedAudioTrack
 from ..checks.damage import DamagedFrameHandler
 from ..identification.identity import Identity
@@ -112,6 +113,8 @@ class MediaFile:
         stream, *others = self._audio_streams[choice]
         # The other options concern frames.
         decoding = ReadOptions(salvage=options.salvage, merged_streams=tuple(other.index for other in others))
+        if options.ignores_roles and may_have_offsets(container, stream):  # the ffmpeg command appends their samples
+            decoding = replace(decoding, ignores_roles=True)
         key = stream.index, decoding
         if key not in self._audio_tracks:
             track_class = MergedAudioTrack if others else self.audio_track_class

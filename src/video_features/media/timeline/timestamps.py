@@ -315,7 +315,7 @@ class AudioAligner:
         if self._clock_offset and ahead >= MIN_AUDIO_GAP_SECONDS and fits_original_clock:
             self._clock_offset = Fraction(0)  # a single timestamp was wrong; the clock was not reset
             return Fraction(0)
-        if -ahead > CLOCK_RESET_SECONDS:  # a large backward jump is a clock reset: continue without a break
+        if -ahead > CLOCK_RESET_SECONDS and not self._is_late:  # a clock reset: continue without a break
             self._resets.add(position, -ahead)
             self._clock_offset -= ahead
             return Fraction(0)
@@ -331,6 +331,14 @@ class AudioAligner:
         self._check_gap(position, ahead, seconds)
         self._gaps.add(position, ahead)
         return ahead
+
+    def reset_clock(self, offset: Fraction, seconds: Fraction, position: Fraction) -> None:
+        """Add `offset` to the timestamps from the chunk at `seconds` on. An overlap of any length is then trimmed."""
+        overlap = position - seconds - offset
+        if overlap >= MIN_AUDIO_GAP_SECONDS:
+            self._is_late = True
+            self._overlaps.add(position, Fraction(0))
+        self._clock_offset = offset
 
     def _check_gap(self, position: Fraction, gap: Fraction, chunk_start: Fraction) -> None:
         """Raise MediaError if a gap at `position` is too long to be real, or jumps over the end of the track."""

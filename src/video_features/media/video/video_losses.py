@@ -7,8 +7,10 @@ from fractions import Fraction
 
 from ...errors import MediaError
 from ...messages import Hint
+from ..checks.skipped_bytes import PAUSE_RATIO, SkippedBytes
+from ..containers.container import get_time_base
 from ..containers.ffmpeg_calls import decoding_error
-from ..losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, Loss, LostRange
+from ..losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, SKIPPED_BYTES, Loss, LostRange
 from ..source import Frame
 from ..timeline.timestamps import FRAME_COUNT_TOLERANCE
 from .video_metadata import MAX_HIDDEN_PACKET_SHARE, VideoTrackMetadata
@@ -19,7 +21,7 @@ KEEP_HINT = Hint("{damaged} skips what cannot be decoded", damaged="keep")
 class VideoLosses:
     """The losses of one pass over a track. Times are in seconds.
 
-    The limits apply from the first error on. What FFmpeg passes over without an error is only reported.
+    The limits apply from the first error or skipped bytes on. What a decoder drops silently is only reported.
 
     Attributes:
         total: The sum of the losses to which the limits apply.
@@ -38,6 +40,12 @@ class VideoLosses:
 
     def apply_limits(self, error: Exception) -> None:
         self._error = self._error or error
+
+    def note_skipped_bytes(self, skipped: SkippedBytes) -> None:
+        """Apply the limits unless a transport stream has only restarted its packet counters."""
+        seconds = (skipped.after.ticks - skipped.before.ticks) * get_time_base(self._track.stream)
+        if self._track.container.format != "mpegts" or seconds * self._track.fps > PAUSE_RATIO:
+            self.apply_limits(ValueError(SKIPPED_BYTES))
 
     def note_unmeasured(self, seconds: Fraction) -> None:
         """Record that a packet near this time has failed, and that no frame is missing yet."""
