@@ -103,7 +103,7 @@ def test_frames_are_converted_by_the_chunk_and_aligned_once(tmp_path: Path, name
     with av.open(str(path)) as container:
         expected = np.hstack([frame.to_ndarray() for frame in container.decode(audio=0)]).T
     assert np.array_equal(found[: len(expected)], expected)
-    assert len(found) == (87 * 1024 if name == "a.m4a" else len(expected))  # PyAV 19 drops an MP4's end padding
+    assert len(found) == (87 * 1024 if name == "a.m4a" else len(expected))  # PyAV drops an MP4's end padding
 
 
 def test_plain_wav_is_not_probed_for_compressed_audio(tmp_path: Path) -> None:
@@ -595,7 +595,7 @@ def test_duration_matches_the_decoded_audio(name: str, tmp_path: Path) -> None:
 
 
 def test_a_custom_channel_order_is_mixed_by_position(tmp_path: Path) -> None:
-    """MOV stores 6.1 with the back center last. PyAV 17 aborts the process if it handles such a layout."""
+    """MOV stores 6.1 with the back center last. FFmpeg has no name for such a layout."""
     levels = [0.01, 0.02, 0.04, 0.08, 0.16, 0.16, 0.16]  # FFmpeg's versions disagree on the order of the last three
     ffmpeg(f"-f lavfi -i aevalsrc={'|'.join(map(str, levels))}:c=6.1:d=0.2 -c:a pcm_s16le", path := tmp_path / "a.mov")
     expected = np.frombuffer(ffmpeg("-i", path, "-ac 1 -f s16le -"), np.int16) / 32768

@@ -1,4 +1,4 @@
-"""One test for each behavior that differs between versions of PyAV. `make smoke-pyav` runs them with PyAV 18."""
+"""Behaviors that updates of PyAV have changed, and on which saved features depend."""
 
 from __future__ import annotations
 

@@ -19,13 +19,12 @@ from support.platforms import IS_X86
 from video_features.extraction import ImageTransform
 from video_features.extraction.preprocessing.device_transform import DeviceTransform, FrameBatch
 from video_features.media import Frame
-from video_features.media.containers.ffmpeg_calls import HAS_FFMPEG_9_1
 
 
 @settings(max_examples=60, deadline=None)
 @given(
     st.integers(1, 80).map(lambda half: 2 * half),
-    st.integers(16 if HAS_FFMPEG_9_1 else 1, 150),  # FFmpeg 9.1 rounds differently in narrower frames
+    st.integers(16, 150),  # FFmpeg rounds differently in narrower frames
     st.sampled_from([LIMITED, FULL]),
     st.sampled_from(list(TAGS)),
     st.sampled_from(["bt601", "tagged"]),

@@ -29,7 +29,6 @@ from ..errors import MediaError, NotApplicableError, VideoFeaturesError, one_lin
 from ..media import RGB, AudioChunk, Frame, iter_samples, open_source
 from ..media.audio.audio_track import AudioFileTrack
 from ..media.audio.downmix import Downmixer
-from ..media.containers.ffmpeg_calls import LENIENT_TAGS
 from ..media.encoding.audio_encoder import FALLBACK_SAMPLE_RATE, AudioEncoder
 from ..media.encoding.remuxing import copy_h264_without_metadata
 from ..media.encoding.video_encoder import BT709, VideoEncoder, open_output
@@ -84,7 +83,7 @@ def get_browser_media_type(path: Path) -> str | None:
     if split_member_path(str(path)) is not None:  # a video inside an archive cannot be served as a file
         return None
     try:
-        with av.open(f"file:{path}", **LENIENT_TAGS) as container:
+        with av.open(f"file:{path}") as container:
             video, audio = container.streams.video, container.streams.audio
             if all(stream.disposition & Disposition.attached_pic for stream in video):
                 return _get_audio_media_type(container)
@@ -132,7 +131,7 @@ def has_browser_times(path: Path) -> bool:
     """
     with (
         log_and_ignore((av.FFmpegError, OSError), log, "Cannot probe"),
-        av.open(f"file:{path}", **LENIENT_TAGS) as container,
+        av.open(f"file:{path}") as container,
     ):
         start_seconds = (container.start_time or 0) / av.time_base
         if container.format.name == "mp3":  # it starts after the encoder's delay, which browsers skip too

@@ -59,8 +59,6 @@ def resize_with_pillow(rgb: npt.NDArray[np.uint8]) -> npt.NDArray[Any]:
 def rotate(path: str, degrees: int, *, is_mirrored: bool = False) -> str:
     with av.open(path) as source, av.open("rotated.mp4", "w") as target:
         stream: Any = target.add_stream_from_template(source.streams.video[0])
-        if not hasattr(stream, "set_display_rotation"):
-            pytest.skip("this PyAV cannot write a rotation")
         stream.set_display_rotation(degrees, hflip=is_mirrored)
         for packet in source.demux(video=0):
             if packet.size:

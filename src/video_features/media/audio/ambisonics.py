@@ -37,8 +37,7 @@ def find_omnidirectional_channel(container: Container, stream: AudioStream) -> i
         return channel_map.index(0)
     if container.format == "wav" and B_FORMAT_GUID_END in container.read_first_bytes(WAV_HEADER_BYTES):
         return 0
-    layout = container.custom_layouts.get(stream.index) or stream.codec_context.layout.name
-    return 0 if layout.startswith("ambisonic") else None
+    return 0 if stream.codec_context.layout.name.startswith("ambisonic") else None
 
 
 def read_sa3d(container: Container, stream: AudioStream) -> bytes | None:

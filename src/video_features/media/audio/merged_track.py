@@ -97,7 +97,7 @@ class MergedAudioTrack(AudioFileTrack):
             first = end
 
     def merge_passes(self, passes: Sequence[tuple[int, Iterator[AudioChunk]]]) -> Iterator[AudioChunk]:
-        """Merge separate passes over the `single_tracks`, each with the index of its first sample, from the latest start."""
+        """Merge passes over the `single_tracks` from their latest start. Each has the index of its first sample."""
         channels = [_Channel(channel.track) for channel in self._channels.values()]
         for channel, (start, _) in zip(channels, passes, strict=True):
             channel.stop = start

@@ -23,7 +23,6 @@ from ..containers.container import (
     once_per_stream,
 )
 from ..containers.ffmpeg_calls import FFMPEG_ERRORS
-from .channel_layouts import is_custom
 
 if TYPE_CHECKING:
     from av.audio.stream import AudioStream
@@ -100,9 +99,7 @@ def _decode_format(container: Container, stream: AudioStream) -> _AudioFormat | 
         for packet in _iter_own_packets(handle, stream):
             with log_and_ignore(FFMPEG_ERRORS, log, "Skipping a packet that cannot be decoded"):
                 for frame in decoder.decode(packet):
-                    layout = frame.layout
-                    name = f"{layout.nb_channels} channels" if is_custom(layout.name) else layout.name
-                    return _AudioFormat(frame.sample_rate, name, frame.samples)
+                    return _AudioFormat(frame.sample_rate, frame.layout.name, frame.samples)
     return None
 
 

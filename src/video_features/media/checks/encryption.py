@@ -191,10 +191,7 @@ def _get_stream_type(stream: Stream) -> int | None:
     """Return the MPEG-TS stream type, which FFmpeg reports as the first byte of the codec tag."""
     if stream.codec_context is None:
         return None
-    try:
-        return ord(stream.codec_context.codec_tag[0])
-    except UnicodeDecodeError as error:  # PyAV 17 decodes the tag as ASCII
-        return error.object[0]
+    return ord(stream.codec_context.codec_tag[0])
 
 
 def _detect_in_transport_stream(container: Container, stream: Stream) -> str | None:

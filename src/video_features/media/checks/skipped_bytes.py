@@ -286,7 +286,7 @@ def _is_avi_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: 
 
 
 def _find_avi_header(file: IO[bytes], stream: Stream, packet: PacketPlace) -> int | None:
-    """Return the position of a packet's chunk. FFmpeg splits and joins some audio chunks, which only the index shows."""
+    """Return the position of a packet's chunk. If FFmpeg has split or joined chunks, only the index has it."""
     if unpack_at(file, packet.position - 4, "<I") == (packet.size,):
         return packet.position - RIFF_HEADER_BYTES
     number = _find_avi_chunk(stream, packet.position)

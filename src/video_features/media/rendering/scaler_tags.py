@@ -1,7 +1,7 @@
 """Hides the color tags that FFmpeg's scaler refuses, such as a logarithmic transfer or a reserved number.
 
-Since FFmpeg 7.1, the scaler checks these tags even if it only changes the size or the pixel format. Older versions
-ignore them. Tags are numbered as in ITU-T H.273.
+The scaler checks these tags even if it only changes the size or the pixel format.
+Tags are numbered as in ITU-T H.273.
 """
 
 from __future__ import annotations
