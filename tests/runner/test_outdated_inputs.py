@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from support.media.cut_files import H264
+from support.media.damaged_files import erase_packets
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.recordings import tone
 from support.media.square_scenes import write_moving_bar, write_shape_change
@@ -54,12 +56,14 @@ PAIRS: dict[str, tuple[str, Writer, Writer]] = {
 }
 
 
-def backdate(root: Path) -> None:
+def backdate(root: Path, revision: int = 13, **source: Any) -> None:
     for sidecar in root.glob("[!.]*/**/*.json"):
         metadata = json.loads(sidecar.read_text())
-        metadata["versions"]["video_features_revision"] = "13"
-        for name in ("corrections", "variable_rate"):
-            metadata["source"].pop(name, None)
+        metadata["versions"]["video_features_revision"] = str(revision)
+        if revision < 14:
+            for name in ("corrections", "variable_rate"):
+                metadata["source"].pop(name, None)
+        metadata["source"].update(source)
         sidecar.write_text(json.dumps(metadata))
 
 
@@ -96,3 +100,42 @@ def test_reference_command_names_what_extract_would_correct(small_r21d: Path, ca
     (line,) = get_warnings(caplog)
     assert "2 videos were read as stored" in line
     assert line.endswith("would have corrected HDR (1), non-square pixels (2)")
+
+
+def write_joined(path: Path, count: int) -> None:
+    path.write_bytes(ffmpeg(SOURCE, "-f lavfi -i sine=d=4.3", H264, "-f mpegts -") * count)
+
+
+def write_intact(path: Path) -> Path:
+    ffmpeg(SOURCE, "-c:v wmv2 -q:v 2 -g 5", path)
+    return path
+
+
+LATER_PAIRS: dict[str, tuple[str, Writer, Writer]] = {
+    "ts": ("loudness", lambda path: write_joined(path, 2), lambda path: write_joined(path, 1)),
+    "wmv": ("colour", lambda path: erase_packets(write_intact(path), 20, 30), write_intact),
+}
+
+
+@pytest.mark.parametrize("suffix", LATER_PAIRS)
+def test_only_holes_and_joined_parts_are_computed_again(suffix: str) -> None:
+    feature, *writers = LATER_PAIRS[suffix]
+    videos = [Path(f"corrected.{suffix}"), Path(f"sound.{suffix}")]
+    for write, path in zip(writers, videos, strict=True):
+        write(path)
+    extract_all(videos, feature, salvage=True)
+    backdate(Path("out"), revision=14)
+    assert "1 output, 'corrected', which has a defect: outdated" in extract_refused(videos, feature)
+    outcomes = extract_all(videos, feature, overwrite=True, salvage=True)
+    assert [outcome.status for outcome in outcomes] == ["done", "skipped"]
+
+
+def test_video_with_a_late_last_frame_is_computed_again(small_r21d: Path) -> None:
+    ffmpeg(SOURCE, H264, "constant.mkv")
+    ffmpeg(f"{SOURCE} -vf select=lt(t\\,2)+not(mod(n\\,3)) -fps_mode vfr {H264} variable.mkv")
+    videos = ["constant.mkv", "variable.mkv"]
+    settings = {"weights": str(small_r21d), "runtime": "torch"}
+    extract_all(videos, "r21d", **settings)
+    backdate(Path("out"), revision=14, variable_rate=True)
+    outcomes = extract_all(videos, "r21d", overwrite=True, **settings)
+    assert [outcome.status for outcome in outcomes] == ["done", "skipped"]

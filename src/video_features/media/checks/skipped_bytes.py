@@ -297,14 +297,14 @@ def _find_avi_header(file: IO[bytes], stream: Stream, packet: PacketPlace) -> in
 
 
 def _is_asf_intact(file: IO[bytes], stream: Stream, before: PacketPlace, after: PacketPlace) -> bool:
-    """A position is that of one of the file's packets, which all have the same size."""
+    """A position is that of one of the file's packets, which all have the same size, or of the damage before it."""
     properties = file.read(HEADER_BYTES).find(ASF_FILE_PROPERTIES)
     if properties < 0:
         return True
     size, max_size = unpack_at(file, properties + ASF_PACKET_SIZE_OFFSET, "<II")
     if not size or size != max_size:
         return True
-    starts = (unpack_at(file, position, "B")[0] for position in range(before.position, after.position, size))
+    starts = (unpack_at(file, position, "B")[0] for position in range(before.position, after.position + 1, size))
     return next(starts) != ASF_PACKET_START or all(start == ASF_PACKET_START for start in starts)
 
 

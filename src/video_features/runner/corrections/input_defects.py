@@ -1,8 +1,10 @@
-"""Detects the outputs for which releases up to 0.16 gave a model wrong frames, wrong audio or a wrong frame rate."""
+"""Detects the outputs for which older releases gave a model wrong frames, wrong audio or a wrong frame rate."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from typing import Any
 
 import numpy as np
 
@@ -10,14 +12,16 @@ from ...errors import MediaError, NotApplicableError
 from ...extraction import ExtractorCore, ImageTransform
 from ...extraction.extractor import run_or_raise
 from ...extraction.sampling.visual_sampler import VisualSampler
-from ...media import iter_samples
+from ...media import Track, iter_samples
 from ...results import Features
 from ...results.quality_measures import QUALITY
 from ...results.vectors import SHOTS
 from ...settings.sampling_choices import SamplingChoices
 from ...settings.shared import is_shared
+from ...storage.paths.locations import is_remote
 from .video_probe import VideoProbe
 
+UNCHECKED_SUFFIXES = (".asf", ".mxf", ".oga", ".ogg", ".ogv", ".opus", ".wma", ".wmv")  # their holes went unreported
 QUALITY_TOLERANCE = 1e-3  # of measures from 0 to 1, which may be stored as float16
 
 
@@ -107,6 +111,50 @@ def had_variable_rate(probe: VideoProbe, features: Features) -> bool:
     with probe.open_header() as source:
         source.warnings.is_quiet = True
         return is_known_variable(probe.extractor.sampler(source).track)
+
+
+def was_variable(metadata: Mapping[str, Any]) -> bool:
+    return "variable_rate" in metadata.get("source", {})
+
+
+def has_constant_rate(probe: VideoProbe, features: Features) -> bool:
+    return not had_variable_rate(probe, features)
+
+
+def had_losses(metadata: Mapping[str, Any]) -> bool:
+    return "losses" in metadata.get("source", {})
+
+
+def _any_track(probe: VideoProbe, check: Callable[[Track], bool]) -> bool:
+    """Return whether any track that the model reads passes a check. A remote video is not read for this."""
+    if is_remote(probe.task.video.path):
+        return False
+    with probe.open_header() as source:
+        source.warnings.is_quiet = True
+        return any(map(check, probe.extractor.sampler(source).tracks))
+
+
+def had_hole(probe: VideoProbe, features: Features) -> bool:
+    # These modules import FFmpeg.
+    from ...media.containers.file_track import FileTrack
+    from ...media.legacy_scans import has_skipped_bytes
+
+    return _any_track(probe, lambda track: isinstance(track, FileTrack) and has_skipped_bytes(track))
+
+
+def misread_joined_parts(probe: VideoProbe, features: Features) -> bool:
+    # These modules import FFmpeg.
+    from ...media.audio.audio_track import AudioFileTrack
+    from ...media.audio.joined_parts import find_audio_offsets
+    from ...media.legacy_scans import has_inherited_tags
+    from ...media.video.video_track import VideoFileTrack
+
+    def is_affected(track: Track) -> bool:
+        if isinstance(track, AudioFileTrack):
+            return not track.options.ignores_roles and bool(find_audio_offsets(track.container, track.stream))
+        return isinstance(track, VideoFileTrack) and has_inherited_tags(track)
+
+    return _any_track(probe, is_affected)
 
 
 def detects_shots(extractor: ExtractorCore) -> bool:
