@@ -42,19 +42,25 @@ from .family_defects import (
     uses_padded_tencrop,
 )
 from .input_defects import (
+    UNCHECKED_SUFFIXES,
     corrects_audio,
     detects_shots,
     had_high_rate,
+    had_hole,
+    had_losses,
     had_other_audio,
     had_other_frames,
     had_variable_rate,
+    has_constant_rate,
     has_draft,
     has_other_quality,
     has_own_shorter_side,
     has_trained_rate,
     lost_narrow_pixels,
     measures_quality,
+    misread_joined_parts,
     reads_frames,
+    was_variable,
 )
 from .pipeline_defects import (
     compares_pixels,
@@ -177,6 +183,14 @@ CORRECTIONS = (
     Correction(14, "it left out a microphone, or read another audio stream", corrects_audio, had_other_audio),
     Correction(14, "it lost the detail of narrow pixels", has_draft, lost_narrow_pixels),
     Correction(14, "it counted frames at a variable frame rate", has_trained_rate, had_variable_rate),
+    Correction(
+        15, "it took a late frame for a variable rate", has_trained_rate, has_constant_rate, concerns=was_variable
+    ),
+    Correction(15, "it gave wrong times to a hole or to what follows it", None, had_hole, concerns=had_losses),
+    Correction(15, "it did not notice a hole in the file", None, had_hole, UNCHECKED_SUFFIXES),
+    Correction(
+        15, "it misread the audio or the colors of joined parts", None, misread_joined_parts, BROADCAST_SUFFIXES
+    ),
     Correction(14, "it missed dissolves at a high frame rate", detects_shots, had_high_rate),
     Correction(14, "it misjudged the sharpness or the borders", measures_quality, has_other_quality),
     Correction(14, "it took the model's own setting shorter_side as a size for the decoder", has_own_shorter_side),
