@@ -17,7 +17,6 @@ from ..._utils.process import get_architecture, get_cpu_share, leak_after_fork
 from ..checks.low_bit_depth import check_levels
 from ..checks.unsupported_colors import check_colors
 from ..containers.container import Container, get_same_stream
-from ..containers.ffmpeg_calls import HAS_FFMPEG_9_1
 from ..source import RGB, DecodedFrame, Frame, HdrColors, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import (
     HeifAlpha,
@@ -44,7 +43,6 @@ from .gpu_frames import CUDA_FORMAT, frame_to_cpu, get_gpu_planes
 from .narrow_band import ColorModel, FfmpegInput, ValueBand, get_ffmpeg_path
 from .render_plan import BT601, RenderPlan, RenderPlanner, get_cropped_size, plan_draft
 from .renderer import MIN_OPAQUE_ALPHA, Renderer
-from .scaler_tags import UNSPECIFIED, FrameTags
 from .side_data import Orientation, read_display_layout
 
 if TYPE_CHECKING:
@@ -263,8 +261,8 @@ class FrameConverter:
         options = self._options
         if plan.size is not None or plan.matrix != BT601 or (options.as_stored and options.colours == "tagged"):
             return ACCURATE_SCALING if options.through_jpeg else CENTERED_CHROMA
-        if decoded.interlaced_frame and HAS_FFMPEG_9_1:
-            # PyAV 19.2's reformatter mixes the colors of the two fields. FFmpeg refuses fields that share a chroma row.
+        if decoded.interlaced_frame:
+            # PyAV's reformatter mixes the colors of the two fields. FFmpeg refuses fields that share a chroma row.
             chroma_rows = decoded.format.chroma_height()
             shares_row = chroma_rows % 2 == 1 and chroma_rows <= decoded.height // 2
             return CENTERED_CHROMA if shares_row else CHROMA_BY_FIELD
@@ -447,12 +445,14 @@ def _color_samples(decoded: VideoFrame) -> list[npt.NDArray[np.uint16]]:
 def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str = "rgb24") -> VideoFrame:
     """Convert a frame to RGB with BT.601, regardless of its color tags.
 
-    This matches OpenCV before version 4.13, which the reference tool uses. PyAV's default varies by version.
+    This matches OpenCV before version 4.13, which the reference tool uses.
     """
     needs_no_threads = decoded.width * decoded.height <= MAX_SINGLE_THREAD_PIXELS or get_cpu_share() == 1
     # With 0, FFmpeg chooses. The pixels of other formats, such as Bayer, may depend on the number of threads.
     threads = 1 if needs_no_threads and decoded.format.name in YUV420_FORMATS else 0
-    converted = _reformat(decoded, reformatter, Colorspace.ITU601, format=format, threads=threads)
+    converted = reformatter.reformat(
+        decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601, threads=threads
+    )
     return _fill_odd_column(converted, decoded)
 
 
@@ -470,18 +470,9 @@ def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
     if decoded.is_transposed:
         width, height = height, width
     options = {"width": width, "height": height, "format": "rgb24", "interpolation": "BICUBIC", "threads": 1}
-    small = _reformat(decoded.pixels, VideoReformatter(), REFORMATTER_MATRICES[planes.layout.matrix], **options)
+    matrix = REFORMATTER_MATRICES[planes.layout.matrix]
+    small = VideoReformatter().reformat(decoded.pixels, src_colorspace=matrix, dst_colorspace=matrix, **options)
     return _orient(small.to_ndarray(), (decoded.is_transposed, decoded.mirrored)).copy()
-
-
-def _reformat(frame: VideoFrame, reformatter: VideoReformatter, matrix: Colorspace, **options: Any) -> VideoFrame:
-    """Reformat a frame without the color tags that FFmpeg's scaler may refuse. PyAV 17 does not hide them."""
-    tags = FrameTags.read(frame)
-    frame.color_primaries = frame.color_trc = UNSPECIFIED
-    try:
-        return reformatter.reformat(frame, src_colorspace=matrix, dst_colorspace=matrix, **options)
-    finally:
-        tags.restore(frame)
 
 
 def _orient(rgb: npt.NDArray[Any], orientation: Orientation) -> RGB:

@@ -241,7 +241,7 @@ def find_declared_field_order(stream: VideoStream) -> FieldOrder | None:
     context = stream.codec_context
     if context.codec.canonical_name in CODECS_WITH_FIELD_FLAGS:
         return None
-    return FIELD_ORDERS.get(getattr(context, "field_order", 0))  # PyAV has it since version 19
+    return FIELD_ORDERS.get(context.field_order)
 
 
 def plan_draft(plan: RenderPlan, size: Size, stored_size: Size, final_shape: tuple[int, int]) -> RenderPlan | None:
