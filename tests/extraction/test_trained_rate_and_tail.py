@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import write_video
 from support.running import extract_as_planned
 from video_features import load
@@ -40,6 +41,20 @@ def test_variable_rate_is_sampled_by_time(ticks: list[int], suffix: str, small_r
     assert features.fps == 15
     by_number = load("r21d", frame_step=1, tail="drop", **shrink(small_r21d)).extract(path)
     assert len(by_number.embeddings) == (len(ticks) + 1) // 16
+
+
+@pytest.mark.parametrize(("suffix", "options"), [("mkv", ""), ("mp4", "-movflags frag_keyframe+delay_moov")])
+def test_stream_copy_keeps_its_rate(suffix: str, options: str, small_r21d: Path, tmp_path: Path) -> None:
+    """The copy lacks the seven B-frames before its last frame."""
+    whole, copy = tmp_path / "whole.mp4", tmp_path / f"copy.{suffix}"
+    ffmpeg("-f lavfi -i testsrc2=s=32x32:r=30 -frames:v 90 -x264-params bframes=7:b-adapt=0:scenecut=0", whole)
+    ffmpeg("-i", whole, "-frames:v 66 -c copy", options, copy)
+    extractor = load("r21d", tail="drop", **shrink(small_r21d))
+    features = extractor.extract(copy)
+    np.testing.assert_allclose(features.embeddings, extractor.extract(whole).embeddings[:2], atol=1e-5)
+    assert features.warnings == ()
+    assert not features.record["source"].get("variable_rate")
+    assert features.record["source"]["fps"] == 30
 
 
 def test_dropped_frame_at_a_low_rate_repeats_no_frames(small_r21d: Path, tmp_path: Path) -> None:

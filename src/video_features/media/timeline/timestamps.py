@@ -80,6 +80,7 @@ class VideoExtent:
     last_start: Fraction  # of the last frame
     end: Fraction  # of the last frame
     gap_seconds: Fraction
+    outer_intervals: tuple[Fraction, ...] = ()  # between the first two frames, and between the last two
 
     @property
     def seconds(self) -> Fraction:
@@ -181,7 +182,9 @@ class FrameTimes:
         if self._may_have_gaps:
             for start, following in pairwise(self.starts):
                 gaps += following - finder.frame_end(start, following)
-        return VideoExtent(len(self.starts), self.starts[0], self.starts[-1], self.end, gaps)
+        starts = self.starts
+        outer = (starts[1] - starts[0], starts[-1] - starts[-2]) if len(starts) > 2 else ()
+        return VideoExtent(len(starts), starts[0], starts[-1], self.end, gaps, outer)
 
     def continuous_ranges(self, gaps: GapFinder) -> list[tuple[Fraction, Fraction]]:
         """Return the (start, end) of each time range without a gap."""
@@ -223,6 +226,8 @@ class PresentationClock:
         self._frames = 0
         self._first: Ticks = 0  # the start of the first frame
         self._last: Ticks = 0  # the start of the latest frame
+        self._first_interval: Ticks = 0
+        self._last_interval: Ticks = 0
         self._usual_duration: Ticks = 0  # of the latest short frame, until `_gap_finder` needs it
         self._gap_seconds = Fraction(0)
         self.is_unreliable = False  # True once a PTS was missing or did not increase
@@ -256,6 +261,9 @@ class PresentationClock:
             self._count_gap(self._to_seconds(start))
         elif previous_duration:
             self._usual_duration = previous_duration
+        if self._frames == 1:
+            self._first_interval = previous_duration
+        self._last_interval = previous_duration
         self._frames += 1
         self._last = start
         return start
@@ -301,7 +309,8 @@ class PresentationClock:
     def extent(self, end: Fraction) -> VideoExtent:
         """Return the extent of the frames so far, the last of which ends at `end` seconds."""
         first, last = self._to_seconds(self._first), self._to_seconds(self._last)
-        return VideoExtent(self._frames, first, last, end, self._gap_seconds)
+        outer = tuple(map(self._to_seconds, (self._first_interval, self._last_interval))) if self._frames > 2 else ()
+        return VideoExtent(self._frames, first, last, end, self._gap_seconds, outer)
 
 
 @dataclass
