@@ -189,8 +189,9 @@ def _count_skipped_ticks(stream: Stream, skipped: SkippedBytes) -> int | None:
     counts_bytes = (
         stream.type == "audio" and entries[first + 1].timestamp - entries[first].timestamp == entries[first].size
     )
-    if counts_bytes and stream.codec_context.bit_rate:
-        return round(Fraction(8 * length, stream.codec_context.bit_rate) / get_time_base(stream))
+    bit_rate = None if stream.codec_context is None else stream.codec_context.bit_rate
+    if counts_bytes and bit_rate:
+        return round(Fraction(8 * length, bit_rate) / get_time_base(stream))
     return length
 
 

@@ -469,7 +469,13 @@ def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
         return None
     if decoded.is_transposed:
         width, height = height, width
-    options = {"width": width, "height": height, "format": "rgb24", "interpolation": "BICUBIC", "threads": 1}
+    options: dict[str, Any] = {
+        "width": width,
+        "height": height,
+        "format": "rgb24",
+        "interpolation": "BICUBIC",
+        "threads": 1,
+    }
     matrix = REFORMATTER_MATRICES[planes.layout.matrix]
     small = VideoReformatter().reformat(decoded.pixels, src_colorspace=matrix, dst_colorspace=matrix, **options)
     return _orient(small.to_ndarray(), (decoded.is_transposed, decoded.mirrored)).copy()
