@@ -10,6 +10,7 @@ from typing import Any
 import numpy as np
 import pytest
 
+from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import write_video
 from support.running import extract_as_planned
 from video_features import load
@@ -42,6 +43,20 @@ def test_variable_rate_is_sampled_by_time(ticks: list[int], suffix: str, small_r
     assert len(by_number.embeddings) == (len(ticks) + 1) // 16
 
 
+@pytest.mark.parametrize(("suffix", "options"), [("mkv", ""), ("mp4", "-movflags frag_keyframe+delay_moov")])
+def test_stream_copy_keeps_its_rate(suffix: str, options: str, small_r21d: Path, tmp_path: Path) -> None:
+    """The copy lacks the seven B-frames before its last frame."""
+    whole, copy = tmp_path / "whole.mp4", tmp_path / f"copy.{suffix}"
+    ffmpeg("-f lavfi -i testsrc2=s=32x32:r=30 -frames:v 90 -x264-params bframes=7:b-adapt=0:scenecut=0", whole)
+    ffmpeg("-i", whole, "-frames:v 66 -c copy", options, copy)
+    extractor = load("r21d", tail="drop", **shrink(small_r21d))
+    features = extractor.extract(copy)
+    np.testing.assert_allclose(features.embeddings, extractor.extract(whole).embeddings[:2], atol=1e-5)
+    assert features.warnings == ()
+    assert not features.record["source"].get("variable_rate")
+    assert features.record["source"]["fps"] == 30
+
+
 def test_dropped_frame_at_a_low_rate_repeats_no_frames(small_r21d: Path, tmp_path: Path) -> None:
     path = write_with_durations(tmp_path / "a.mp4", [120] * 15 + [240] + [120] * 16)
     automatic, by_number = (load("r21d", frame_step=step, **shrink(small_r21d)).extract(path) for step in ("auto", 1))
@@ -60,6 +75,24 @@ def test_dropped_frame_at_a_low_rate_repeats_no_frames(small_r21d: Path, tmp_pat
 )
 def test_low_rate_is_variable_beyond_a_dropped_frame(intervals: list[float], expected: bool) -> None:
     assert is_variable(np.array(intervals), Fraction(len(intervals) / sum(intervals))) == expected
+
+
+@pytest.mark.parametrize(
+    ("frames", "expected"),
+    [
+        ([1] * 300 + [4], False),
+        ([1] * 20 + [2, 4, 8], False),
+        ([6] + [1] * 40, False),
+        ([1] * 900 + [60], False),
+        ([1] * 60 + [300], True),
+        ([1] * 300 + [8] + [1] * 3, True),
+        ([1] * 60 + [2] * 10, True),
+    ],
+    ids=["last", "pyramid", "first", "late in a long video", "final pause", "near the end", "slower end"],
+)
+def test_late_frames_at_either_end_are_no_variable_rate(frames: list[int], expected: bool) -> None:
+    intervals = np.array(frames) / 15
+    assert is_variable(intervals, Fraction(15 * len(frames), sum(frames))) == expected
 
 
 def test_jitter_keeps_every_second_frame(small_r21d: Path, tmp_path: Path) -> None:

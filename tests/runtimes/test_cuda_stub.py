@@ -400,14 +400,16 @@ def test_error_in_an_optimization_names_plain_pytorch_which_avoids_it() -> None:
             assert extract_with_lite0(6, fast=True, batch_size=1, runtime="torch").status == "done"
 
 
-@on_stub()
-def test_flow_batches_follow_the_frame_size_of_each_video() -> None:
+def test_flow_batches_follow_the_frame_size_of_each_video(synthetic_checkpoint: Any) -> None:
+    on_stub()(check_flow_batches)(weights=str(synthetic_checkpoint("pwc", "pwc")))
+
+
+def check_flow_batches(weights: str) -> None:
     def compute(stream: Any, model: Any, size: int, shape: Any, parts: Any) -> Any:
         sizes.append(sum(map(len, parts)))
         return [part.to_embeddings(np.zeros((len(part), 2, 1, 1), np.float32), None) for part in parts]
 
-    with TemporaryDirectory() as folder:
-        extractor = load("pwc", weights=save_random("pwc", "pwc", Path(folder)), device="cuda")
+    extractor = load("pwc", weights=weights, device="cuda")
     for frame_size, expected in [((64, 64), [16]), ((720, 1280), [4] * 4), ((64, 64), [16])]:
         sizes: list[int] = []
         with mock.patch("video_features.extraction.inference.batching.compute_embeddings", compute):

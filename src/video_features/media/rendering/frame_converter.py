@@ -14,10 +14,9 @@ from av.video.frame import VideoFrame
 from av.video.reformatter import ColorRange, Colorspace, VideoReformatter
 
 from ..._utils.process import get_architecture, get_cpu_share, leak_after_fork
-from ..checks.low_bit_depth import check_peaks
+from ..checks.low_bit_depth import check_levels
 from ..checks.unsupported_colors import check_colors
-from ..containers.container import Container, get_same_stream, once_per_stream
-from ..containers.ffmpeg_calls import HAS_FFMPEG_9_1
+from ..containers.container import Container, get_same_stream
 from ..source import RGB, DecodedFrame, Frame, HdrColors, ReadOptions, YuvLayout, YuvPlanes
 from .alpha import (
     HeifAlpha,
@@ -28,6 +27,7 @@ from .alpha import (
     has_webm_alpha,
     may_have_alpha,
 )
+from .color_tags import HDR_TRANSFERS
 from .container_crop import NO_MARGINS, Margins
 from .frame_filters import (
     ACCURATE_SCALING,
@@ -41,10 +41,9 @@ from .frame_filters import (
 )
 from .gpu_frames import CUDA_FORMAT, frame_to_cpu, get_gpu_planes
 from .jpeg_frames import has_jpeg_planes, planes_through_jpeg, rgb_through_jpeg, view_planes
-from .narrow_band import ColorModel, FfmpegInput, get_ffmpeg_path
+from .narrow_band import ColorModel, FfmpegInput, ValueBand, get_ffmpeg_path
 from .render_plan import BT601, RenderPlan, RenderPlanner, get_cropped_size, plan_draft
 from .renderer import MIN_OPAQUE_ALPHA, Renderer
-from .scaler_tags import UNSPECIFIED, FrameTags
 from .side_data import Orientation, read_display_layout
 
 if TYPE_CHECKING:
@@ -92,8 +91,8 @@ class FrameConverter:
         self._field_marker = FieldMarker(container.location)
         self._renderer = Renderer(options, container.warnings, _build_ffmpeg_input(container, stream))
         check_colors(container, stream, options)
-        if options.bit_depth is None and not options.as_stored and not container.is_live:
-            _check_bit_depth(container, stream)
+        if not options.as_stored and not container.is_live:
+            _check_levels(container, stream, options.bit_depth)
         # A pool of idle reformatters, so that several threads can convert frames at once. Thread-local storage would
         # not be safe: a forked process frees the reformatters of the parent's other threads, and then waits forever for
         # their FFmpeg worker threads, which do not exist after a fork.
@@ -268,8 +267,8 @@ class FrameConverter:
         options = self._options
         if plan.size is not None or plan.matrix != BT601 or (options.as_stored and options.colours == "tagged"):
             return ACCURATE_SCALING if options.through_jpeg else CENTERED_CHROMA
-        if decoded.interlaced_frame and HAS_FFMPEG_9_1:
-            # PyAV 19.2's reformatter mixes the colors of the two fields. FFmpeg refuses fields that share a chroma row.
+        if decoded.interlaced_frame:
+            # PyAV's reformatter mixes the colors of the two fields. FFmpeg refuses fields that share a chroma row.
             chroma_rows = decoded.format.chroma_height()
             shares_row = chroma_rows % 2 == 1 and chroma_rows <= decoded.height // 2
             return CENTERED_CHROMA if shares_row else CHROMA_BY_FIELD
@@ -347,17 +346,30 @@ class DecodedPixels:
         return DecodedPixels(self._converter, rendering, self._unfiltered, self._neighbors, self._alpha)
 
 
-@once_per_stream
-def _check_bit_depth(container: Container, stream: VideoStream) -> None:
-    """Raise MediaError for 16-bit frames that use few bits. Usually, the first frame proves the opposite."""
+def _check_levels(container: Container, stream: VideoStream, bit_depth: int | None) -> None:
+    """Raise MediaError for frames of 16 bits, or gray ones of 12 or 14, that would shrink to a few gray levels."""
     format = stream.codec_context.format
-    if format is None or not _has_16_bits(format.name):
+    if format is None or not (_has_16_bits(format.name) or format.name.startswith(("gray12", "gray14"))):
         return
+    key = _check_levels, stream.index, bit_depth
+    if key in container.stream_facts:
+        return
+    if _has_16_bits(format.name):
+        band = ValueBand(bit_depth or 16, _build_ffmpeg_input(container, stream))
+    else:
+        bits = format.components[0].bits
+        band = ValueBand(bits, _build_ffmpeg_input(container, stream), format_bits=bits)
+
+    def include(frame: VideoFrame) -> ValueBand:
+        band.include(_color_samples(frame), _get_color_model(format.name), is_hdr=frame.color_trc in HDR_TRANSFERS)
+        return band
+
     with container.probe() as handle:
         unread = get_same_stream(handle, stream)
         unread.codec_context.thread_count = 1
-        frames = (frame for frame in handle.decode(unread) if _has_16_bits(frame.format.name))
-        check_peaks((max(int(plane.max()) for plane in _color_samples(frame)) for frame in frames), container.location)
+        frames = (frame for frame in handle.decode(unread) if frame.format.name == format.name)
+        check_levels(map(include, frames), container.location)
+    container.stream_facts[key] = True
 
 
 def _can_convert_in_parts(decoded: VideoFrame, plan: RenderPlan) -> bool:
@@ -439,12 +451,14 @@ def _color_samples(decoded: VideoFrame) -> list[npt.NDArray[np.uint16]]:
 def to_rgb_bt601(decoded: VideoFrame, reformatter: VideoReformatter, format: str = "rgb24") -> VideoFrame:
     """Convert a frame to RGB with BT.601, regardless of its color tags.
 
-    This matches OpenCV before version 4.13, which the reference tool uses. PyAV's default varies by version.
+    This matches OpenCV before version 4.13, which the reference tool uses.
     """
     needs_no_threads = decoded.width * decoded.height <= MAX_SINGLE_THREAD_PIXELS or get_cpu_share() == 1
     # With 0, FFmpeg chooses. The pixels of other formats, such as Bayer, may depend on the number of threads.
     threads = 1 if needs_no_threads and decoded.format.name in YUV420_FORMATS else 0
-    converted = _reformat(decoded, reformatter, Colorspace.ITU601, format=format, threads=threads)
+    converted = reformatter.reformat(
+        decoded, format=format, src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601, threads=threads
+    )
     return _fill_odd_column(converted, decoded)
 
 
@@ -461,19 +475,16 @@ def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
         return None
     if decoded.is_transposed:
         width, height = height, width
-    options = {"width": width, "height": height, "format": "rgb24", "interpolation": "BICUBIC", "threads": 1}
-    small = _reformat(decoded.pixels, VideoReformatter(), REFORMATTER_MATRICES[planes.layout.matrix], **options)
+    options: dict[str, Any] = {
+        "width": width,
+        "height": height,
+        "format": "rgb24",
+        "interpolation": "BICUBIC",
+        "threads": 1,
+    }
+    matrix = REFORMATTER_MATRICES[planes.layout.matrix]
+    small = VideoReformatter().reformat(decoded.pixels, src_colorspace=matrix, dst_colorspace=matrix, **options)
     return _orient(small.to_ndarray(), (decoded.is_transposed, decoded.mirrored)).copy()
-
-
-def _reformat(frame: VideoFrame, reformatter: VideoReformatter, matrix: Colorspace, **options: Any) -> VideoFrame:
-    """Reformat a frame without the color tags that FFmpeg's scaler may refuse. PyAV 17 does not hide them."""
-    tags = FrameTags.read(frame)
-    frame.color_primaries = frame.color_trc = UNSPECIFIED
-    try:
-        return reformatter.reformat(frame, src_colorspace=matrix, dst_colorspace=matrix, **options)
-    finally:
-        tags.restore(frame)
 
 
 def _orient(rgb: npt.NDArray[Any], orientation: Orientation) -> RGB:

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 
 from ...errors import MediaError
 from ...messages import Hint
+from ..checks.skipped_bytes import PAUSE_RATIO, SkippedBytes
 from ..containers.ffmpeg_calls import decoding_error
-from ..losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, Loss, LostRange
+from ..losses import MAX_LOSS_SECONDS, MAX_LOST_SHARE, SKIPPED_BYTES, Loss, LostRange
 from ..source import Frame
 from ..timeline.timestamps import FRAME_COUNT_TOLERANCE
 from .lost_frames import LostFrameFinder
@@ -26,7 +27,7 @@ SILENTLY_DROPPING_CODECS = {"h264", "hevc", "mpeg1video", "mpeg2video"}
 class VideoLosses:
     """The losses of one pass over a track. Times are in seconds, and timestamps in the stream's time base.
 
-    The limits apply from the first error on. What FFmpeg passes over without an error is only reported.
+    The limits apply from the first error or skipped bytes on. What a decoder drops silently is only reported.
 
     Attributes:
         total: The sum of the losses to which the limits apply.
@@ -47,6 +48,13 @@ class VideoLosses:
 
     def apply_limits(self, error: Exception) -> None:
         self._error = self._error or error
+
+    def note_skipped_bytes(self, skipped: SkippedBytes) -> None:
+        """Apply the limits unless a transport stream has only restarted its packet counters."""
+        self.finder.note_skipped_bytes(skipped.before.ticks, skipped.after.ticks)
+        seconds = (skipped.after.ticks - skipped.before.ticks) * self._track.time_base
+        if self._track.container.format != "mpegts" or seconds * self._track.fps > PAUSE_RATIO:
+            self.apply_limits(ValueError(SKIPPED_BYTES))
 
     def note_failed_packet(self) -> None:
         self.finder.note_error()
