@@ -72,6 +72,31 @@ def test_test_labels_are_held_out(dataset):
     assert_warnings(classify("out", [train, test]).warnings, 'pass it as test_labels="test.csv"')
 
 
+def test_split_without_a_training_part_says_how_to_name_it(dataset):
+    labels = write_table("all.csv", label=LABELS, subset=np.where(IS_TEST, "test", "validation"))
+    output = check_line(f"classify out --labels {labels} --split-column subset", exit_code=2)
+    assert "validation" in output and "write `train`" in output and "extract" not in output
+    write_table("all.csv", label=LABELS, subset=np.where(IS_TEST, "test", "train"))
+    assert_published_accuracy(classify("out", labels, split_column="subset").accuracy)
+
+
+@pytest.mark.parametrize(("num_steps", "warns"), [(4, False), (2, True)])
+def test_ranking_on_different_time_steps_warns(num_steps, warns):
+    random = np.random.default_rng(0)
+    rows = []
+    for name in ("a.mp4", "b.mp4"):
+        touch(name)
+        video = Path(name).resolve()
+        identity = {"size_bytes": video.stat().st_size, "modified_ns": video.stat().st_mtime_ns}
+        for feature, count in (("net", 4), ("other", num_steps)):
+            write_features(
+                Path("out"), video, feature, np.float32(random.normal(size=(count, 3))), seconds=4, **identity
+            )
+        rows += [SegmentRow(name, 0, 2, {"label": "x"}), SegmentRow(name, 2, 4, {"label": "y"})]
+    warnings = classify("out", SegmentTable(rows), folds=2).warnings
+    assert_warnings(warnings, *["tested on different time steps (8 and 4)"] * warns)
+
+
 def test_test_labels_may_be_a_folder_or_a_list_with_a_pattern():
     for path, vector, is_test in zip(PATHS, VECTORS, IS_TEST, strict=True):
         save(path.replace("data", "data/test" if is_test else "data/train"), [vector])

@@ -7,14 +7,14 @@ import math
 import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import chain, pairwise
-from typing import Literal, get_args
+from itertools import chain, combinations, pairwise
+from typing import Literal, NamedTuple, get_args
 
 import numpy as np
 
 from ..._utils.hints import names_unsupported_libraries
 from ...errors import OutputError, SettingsError, escape_unprintable, missing_extra_message, pluralize
-from ...messages import Hint, Message, Setting, either, to_message
+from ...messages import Hint, Message, Setting, either, join_messages, to_message
 from ...outputs.readers.feature_set import FeatureSet
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...outputs.readers.index import OutputIndex, load_index
@@ -59,6 +59,7 @@ DEFAULT_FOLDS = 5
 Predict = Literal["unlabeled", "all", "evaluated"]
 
 MAX_DEFAULT_SMOOTHING = 5.0  # seconds
+SAME_STEP_SECONDS = 0.05  # about a frame: the steps of audio and video need not start at exactly the same time
 MIN_NUMERIC_TARGET_VALUES = 4  # fewer numbers are probably the IDs of classes
 
 
@@ -213,6 +214,8 @@ def classify(
     known_labels.warnings += describe_unlabeled_missing(known_labels, feature_sets)
 
     if classifier is None:
+        if split_column is not None:
+            _check_has_training_rows(known_labels, split_column)
         chosen = _train(
             _split_by_settings(index, feature_sets),
             known_labels,
@@ -272,6 +275,18 @@ def _check_mode(*, has_labels: bool, label_column: str, predict: Predict, given:
         )
     if "test_labels" in given and "split_column" in given:
         raise SettingsError(Message("{test_labels} and {split_column} both say what to hold out"), hints=["omit one"])
+
+
+def _check_has_training_rows(labels: Labels, split_column: str) -> None:
+    """Raise SettingsError if no row is marked for training, as in a benchmark that trains on `validation`."""
+    training, _ = labels.split()
+    if not training.ranges and not training.unmatched:
+        cause = join_messages("; ", [f"no row has train as its {split_column}", *labels.warnings])
+        hint = either(
+            f"write `train` as the {split_column} of the training rows",
+            Hint("give them as {labels}, and the others as {test_labels} instead of {split_column}"),
+        )
+        raise SettingsError(cause, hints=[hint])
 
 
 def _predict(
@@ -396,6 +411,8 @@ def _train(
             )
         attempts = [cross_validate(samples, method, group_folds, progress) for samples in usable.values()]
         results = [result for result in attempts if result is not None]
+    if per == "step":
+        warnings += _iter_unequal_step_caveats([result.samples for result in results])
     evaluations = list(map(summarize, results))
     evaluations.sort(key=lambda evaluation: (-evaluation.balanced_accuracy, -evaluation.accuracy))
     # If nothing could be evaluated, there must be only one feature to choose.
@@ -603,6 +620,36 @@ def _iter_sample_caveats(all_samples: Sequence[Samples], usable_names: Collectio
             yield to_message(f"{samples.name}: its layers are averaged", hints=[hint])
         if samples.name not in usable_names:
             yield f"{samples.name} is not ranked: it has samples of fewer than two classes"
+
+
+def _iter_unequal_step_caveats(tested: Sequence[Samples]) -> Iterator[str]:
+    """Yield a warning if the ranked features were tested on different time steps of the videos that they share."""
+    for first, other in combinations(tested, 2):
+        videos = first.videos & other.videos
+        first_steps, other_steps = _list_steps(first, videos), _list_steps(other, videos)
+        is_same = len(first_steps) == len(other_steps) and all(
+            (one.path, one.label) == (two.path, two.label) and abs(one.start - two.start) <= SAME_STEP_SECONDS
+            for one, two in zip(first_steps, other_steps, strict=True)
+        )
+        if not is_same:
+            first_name, other_name = name_models([first.name, other.name])
+            yield to_message(
+                f"{first_name} and {other_name} were tested on different time steps ({len(first.labels):,} and "
+                f"{len(other.labels):,}), so the ranking also reflects their rates and clip lengths",
+                hints=["for equal time steps, extract both with the same `extract --every SECONDS`"],
+            )
+            return
+
+
+class _Step(NamedTuple):
+    path: str
+    start: float
+    label: str
+
+
+def _list_steps(samples: Samples, videos: Collection[str]) -> list[_Step]:
+    steps = zip(samples.paths, samples.times[:, 0].tolist(), samples.labels.tolist(), strict=True)
+    return sorted(_Step(path, start, label) for path, start, label in steps if path in videos)
 
 
 def _iter_cross_validation_caveats(
