@@ -186,10 +186,11 @@ def view(
 def recipes(name: str | None) -> None:
     """List the recipes for `extract --recipe NAME`. A recipe applies a benchmark's extraction settings and file layout.
 
-    With NAME, show the recipe's settings, output files, source and known differences from the published features.
+    With NAME, print the recipe as YAML: its settings, output files, source and known differences from the published
+    features. Save that as the start of your own recipe.
     """
     if name is not None:
-        click.echo(describe_recipe(find_recipe(name)))
+        click.echo(describe_recipe(name))
         return
     first, *others = ([recipe, find_recipe(recipe).about] for recipe in list_recipes())
     click.echo(format_full_table(first, others))

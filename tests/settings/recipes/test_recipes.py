@@ -331,10 +331,31 @@ def test_incompatible_settings_are_rejected_early(
 def test_recipes_on_the_command_line(recipe: Path, video: Path) -> None:
     listed = CliRunner().invoke(cli, ["recipes"]).output
     assert all(f"{name} " in listed for name in list_recipes())
-    explained = CliRunner().invoke(cli, ["recipes", "thumos14-i3d"]).output
-    assert "i3d.stack_size: 16" in explained and "{video}.npy  i3d.rgb ‖ i3d.flow" in explained
     planned = CliRunner().invoke(cli, ["extract", "--recipe", str(recipe), str(video), "--dry-run"]).output
     assert "→ output/mine/more/a.npz: features (2, 5, 2560), vectors (15, 1280)" in portable(planned)
+
+
+@pytest.mark.parametrize("name", list_recipes())
+def test_printed_recipe_works_as_ones_own(name: str, tmp_path: Path) -> None:
+    (copy := tmp_path / f"{name}.yaml").write_text(CliRunner().invoke(cli, ["recipes", name]).output, encoding="utf-8")
+    assert find_recipe(copy) == find_recipe(name)
+
+
+@pytest.mark.parametrize(
+    ("settings", "array", "expected"),
+    [
+        ("", "i3d.rgb", (None, "drop")),
+        (", frame_step: 2, tail: pad", "i3d.rgb", (2, "pad")),
+        (", fps: 25", "i3d.rgb", (None, "drop")),
+        ("", "{of: i3d.rgb, time_axis: false}", ("auto", "auto")),
+    ],
+)
+def test_files_with_rows_get_one_grid(settings: str, array: str, expected: tuple[Any, str], tmp_path: Path) -> None:
+    (path := tmp_path / "mine.yaml").write_text(
+        f"{{feature: i3d, i3d: {{streams: rgb{settings}}}, files: [{{path: '{{video}}.npy', array: {array}}}]}}"
+    )
+    chosen = Request.from_settings(None, {"recipe": str(path)}).features["i3d"]
+    assert (chosen.frame_step, chosen.tail) == expected
 
 
 class Counter(VideoModel):

@@ -71,7 +71,8 @@ def find_resume_options(
         is_given = origin is not Origin.DEFAULT and getattr(requested.settings, key) != field.default
         if is_implied and is_implied_by_as_stored(new, key):
             is_given = False  # or it has the same value in any case
-        if value != field.default or origin is Origin.CLONE:
+        is_implied_by_recipe = origin is Origin.RECIPE and not origins.is_in_recipe(requested.name, key)
+        if value != field.default or origin is Origin.CLONE or is_implied_by_recipe:
             options.to_set.append(Setting(key, _spell_value(value)))
         elif is_given and origins.is_in_recipe(requested.name, key):
             return None  # removing an option would leave the recipe's value

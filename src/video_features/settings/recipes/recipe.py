@@ -9,7 +9,6 @@ from __future__ import annotations
 import importlib.metadata
 import importlib.util
 import logging
-import textwrap
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -18,7 +17,6 @@ from pathlib import Path
 from typing import Any
 
 from ..._utils.plugins import warn_shadowed_builtin
-from ..._utils.text_tables import fit_paragraphs
 from ...errors import SettingsError, one_line_message, short_repr
 from ...messages import Hint, Message
 from ...storage.paths.locations import absolute_path, glob_user_files
@@ -30,6 +28,8 @@ from ..config_files import (
     resolve_run_aliases,
     split_setting_name,
 )
+from ..player_defaults import AUTO
+from ..shared import is_shared
 from ..validation import unknown_name_message
 from .benchmark_spec import BenchmarkFile
 
@@ -38,6 +38,11 @@ log = logging.getLogger(__name__)
 ENTRY_POINT_GROUP = "video_features.recipes"
 BUILTIN_RECIPES_FOLDER = Path(__file__).parent
 PROSE_KEYS = ("about", "source", "paper", "compared", "differs")
+PRINTED_WIDTH = 60  # PyYAML breaks a line after the first word that exceeds this
+# {setting: the value that replaces its default "auto" in a recipe's files}. With "auto", the stride would follow each
+# video's frame rate, and a last clip would start off the grid.
+FIXED_GRID = {"frame_step": None, "tail": "drop"}
+OTHER_GRIDS = ("every", "steps", "window", "segments", "per")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -77,6 +82,18 @@ class Recipe:
                 settings[key] = value
         return settings
 
+    def choose_fixed_grid(self, settings_classes: Mapping[str, type[Any]]) -> dict[str, Any]:
+        """Return the settings that the recipe implies, by feature: its files have no times, so all need one grid."""
+        implied = {}
+        for feature in settings_classes.keys() & list_features_with_rows(self.files):
+            cls = settings_classes[feature]
+            chosen = {split_setting_name(key, self.features)[1] for key in self.settings_for([feature])}
+            for name, value in FIXED_GRID.items():
+                is_automatic = is_shared(cls, name) and getattr(cls, name) == AUTO
+                if is_automatic and chosen.isdisjoint([name, *OTHER_GRIDS]):
+                    implied[f"{feature}.{name}"] = value
+        return implied
+
     def check(self, outputs: Mapping[str, Mapping[str, int]]) -> None:
         """Raise SettingsError if overrides such as `streams=rgb` remove an output that one of the files needs.
 
@@ -108,11 +125,15 @@ def list_recipes() -> list[str]:
 
 def find_recipe(recipe: str | PathLike[str]) -> Recipe:
     """Load a recipe by name or from a YAML file, or raise SettingsError."""
+    return _read_recipe(_find_recipe_file(recipe))
+
+
+def _find_recipe_file(recipe: str | PathLike[str]) -> Path:
     if not isinstance(recipe, (str, PathLike)):
         raise SettingsError(Message("{recipe} must be a name, or the path of a YAML file, got {}", short_repr(recipe)))
     name = fspath(recipe)
     if name.lower().endswith(YAML_SUFFIXES):
-        return _read_recipe(Path(name).expanduser())
+        return Path(name).expanduser()
     path = _recipe_paths().get(name)
     if path is None:
         message = unknown_name_message("recipe", name, list_recipes())
@@ -120,7 +141,7 @@ def find_recipe(recipe: str | PathLike[str]) -> Recipe:
     builtin = BUILTIN_RECIPES_FOLDER / path.name
     if path != builtin and builtin.exists():
         warn_shadowed_builtin("recipe", name, str(path))
-    return _read_recipe(path)
+    return path
 
 
 def to_absolute_recipe(recipe: str | PathLike[str]) -> str:
@@ -147,38 +168,19 @@ def _recipe_paths() -> dict[str, Path]:
     return paths
 
 
-def describe_recipe(recipe: Recipe) -> str:
-    """Return the text that `video-features recipes NAME` prints."""
-    settings = "\n".join(f"{name}: {_format_value(value)}" for name, value in recipe.settings.items())
-    files = "\n".join(f"{file.path}  {_describe_arrays(file)}" for file in recipe.files)
-    sections = {
-        "Features": ", ".join(recipe.features),
-        "Settings": settings or "the defaults",
-        f"Files, in OUTPUT/{recipe.name}/": files,
-        **{name.capitalize(): getattr(recipe, name) for name in PROSE_KEYS if name != "about"},
-    }
-    texts = [f"{title}:\n{_wrap(text)}" for title, text in sections.items() if text]
-    return "\n\n".join([fit_paragraphs(f"{recipe.name}: {recipe.about}".removesuffix(": ")), *texts])
+def describe_recipe(recipe: str) -> str:
+    """Return the YAML that `video-features recipes NAME` prints. Saved as a file, it is a recipe of one's own."""
+    import yaml
 
-
-def _format_value(value: Any) -> str:
-    if isinstance(value, list):
-        return f"[{', '.join(map(str, value))}]"
-    return "null" if value is None else str(value)
-
-
-def _describe_arrays(file: BenchmarkFile) -> str:
-    texts = []
-    for name, array in file.arrays.items():
-        content = f"{' ‖ '.join(array.of)} {array.dtype}"
-        if array.transposed:
-            content += " transposed"
-        texts.append(f"{name} = {content}" if name else content)
-    return ", ".join(texts)
-
-
-def _wrap(text: str) -> str:
-    return fit_paragraphs(textwrap.indent(text, "  "), hanging=2, max_width=112)
+    path = _find_recipe_file(recipe)
+    name = _read_recipe(path).name  # raises if the file is invalid
+    document = yaml.compose(path.read_bytes())
+    for key, value in document.value:
+        if key.value in PROSE_KEYS and value.value and isinstance(value, yaml.ScalarNode):
+            value.style = ">"  # folded, without quotes and escapes
+    text = yaml.serialize(document, width=PRINTED_WIDTH, allow_unicode=True)
+    header = f"# Files go to OUTPUT/{name}/.\n# To adapt it, save this as mine.yaml, and use `--recipe mine.yaml`."
+    return f"{header}\n{text.rstrip()}"
 
 
 def _read_recipe(path: Path) -> Recipe:
@@ -203,6 +205,12 @@ def _read_recipe(path: Path) -> Recipe:
         if value is not None or name not in names  # skip a feature's section if all of it is commented out
     }
     return Recipe(name=path.stem, features=names, settings=settings, files=files, **texts)
+
+
+def list_features_with_rows(files: Sequence[BenchmarkFile]) -> list[str]:
+    """Return the features of which the files hold one row per time step."""
+    arrays = (array for file in files for array in file.arrays.values() if array.time_axis)
+    return sorted({feature for array in arrays for feature, _ in array.outputs})
 
 
 def _pop_file_specs(values: dict[str, Any], features: Sequence[str]) -> tuple[BenchmarkFile, ...]:
