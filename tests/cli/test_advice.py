@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -11,11 +12,13 @@ import torch
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
 from support.running import check_line, extract_refused
-from support.warning_lists import assert_warnings, get_warnings
 from video_features import extract
 from video_features.results.selectors import matches_selector, name_models
+from video_features.settings.reference_config import MODEL_DEFAULTS
 
 pytestmark = pytest.mark.usefixtures("installed_families")
+
+
 SIGLIP = "hf_image google/siglip-base-patch16-224"
 
 
@@ -53,25 +56,30 @@ def test_command_suggests_no_python_function() -> None:
 
 
 @pytest.mark.parametrize(
-    ("runs", "num_steps", "warns"),
+    ("runs", "num_steps", "is_refused"),
     [
         (["v --fps 5"], 5, True),
         (["v/b.mp4 --fps 5"], 5, True),
         (["v/a.mp4 --fps 5", "v/b.mp4 --fps 5"], 5, True),
-        (["v/b.mp4 --fps 5 --overwrite"], 5, True),
         (["v/a.mp4 --fps 5"], 5, False),  # nothing is added
         (["v --fps 5 --overwrite"], 5, False),  # all are replaced
+        (["v --fps 5 --assume-unchanged", "v --fps 5"], 5, False),
         (["v"], 25, False),  # nothing was re-encoded
     ],
 )
-def test_adding_to_reencoded_outputs_warns(
-    runs: list[str], num_steps: int, warns: bool, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_adding_to_reencoded_outputs_is_refused(runs: list[str], num_steps: int, is_refused: bool) -> None:
     Path("output/colour").mkdir(parents=True)
     np.save("output/colour/a_colour.npy", np.ones((num_steps, 5)))
-    for arguments in runs:
-        check_line(f"extract colour {arguments}")
-    assert_warnings(get_warnings(caplog), *["re-encodes videos for fps"] * warns)
+    with mock.patch.dict(MODEL_DEFAULTS, colour={}):
+        for arguments in runs[:-1]:
+            check_line(f"extract colour {arguments}")
+        output = check_line(f"extract colour {runs[-1]}", exit_code=int(is_refused))
+        assert ("re-encoded for --fps" in output) == is_refused, output
+        if is_refused:
+            assert not Path("output/colour/b_colour.npy").exists()
+            accept, *_ = (line for line in output.splitlines() if line.startswith("      video-features"))
+            assert "--assume-unchanged" in accept, output
+            check_line(accept.removeprefix("      video-features"))
 
 
 @pytest.mark.parametrize(

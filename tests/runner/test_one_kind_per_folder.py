@@ -142,7 +142,7 @@ def test_overwrite_does_not_take_a_deleted_video_for_its_identical_copy() -> Non
     Path("v/a.mp4").unlink()
     assert run(overwrite=True) == {"b": "done"}
     assert [len(features) for features in iter_features("out")] == [4]
-    assert [path.name for path in Path("out/.replaced").rglob("*_pixels.npy")] == ["a_pixels.npy"]
+    assert [path.name for path in Path("out/.replaced").rglob("*_pixels.npy.replaced")] == ["a_pixels.npy.replaced"]
 
 
 def test_prune_keeps_the_only_output_of_a_region_that_an_identical_copy_still_has() -> None:
@@ -164,7 +164,7 @@ def test_prune_keeps_a_backup_with_other_settings_while_a_copy_of_its_video_exis
     run(overwrite=True)
     Path("v/a.mp4").unlink()
     run(overwrite=True, prune=True)
-    assert backup and all(list(Path("out/.replaced").rglob(f"before/{file.name}")) for file in backup)
+    assert backup and all(list(Path("out/.replaced").rglob(f"before/{file.name}.replaced")) for file in backup)
 
 
 def test_untouched_old_outputs_stay_done_and_are_checked_once(

@@ -100,7 +100,7 @@ def test_old_output_is_deleted_as_soon_as_its_video_has_a_new_one():
     run(fps=2)
     outcomes = iter(extract("v", "pixels", output="out", runtime="torch", fps=4, overwrite=True))
     next(outcomes)
-    assert sorted(path.name[0] for path in Path("out/.replaced").rglob("*_pixels.npy")) == ["b", "c"]
+    assert sorted(path.name[0] for path in Path("out/.replaced").rglob("*_pixels.npy.replaced")) == ["b", "c"]
     list(outcomes)
     assert not Path("out/.replaced").exists()
 
@@ -126,7 +126,7 @@ def test_later_video_at_the_same_path_does_not_delete_an_old_output():
     write("c")
     Path("v/c.mp4").rename("v/a.mp4")
     assert run(fps=4)["a"] == "done"
-    assert [path.name for path in Path("out/.replaced").rglob("*_pixels.npy")] == ["a_pixels.npy"]
+    assert [path.name for path in Path("out/.replaced").rglob("*_pixels.npy.replaced")] == ["a_pixels.npy.replaced"]
 
 
 @needs_ffmpeg

@@ -1088,7 +1088,9 @@ def test_overwrite_of_a_renamed_video_keeps_its_other_ids() -> None:
     extract_colour([Video("v/a.avi"), Video("v/a.avi", id="a_dense")])
     Path("v/a.avi").rename("v/b.avi")
     extract_colour("v/b.avi", frame_step=2, overwrite=True)
-    assert [path.name for path in Path("out/.replaced").rglob("*_colour.npy")] == ["a_dense_colour.npy"]
+    assert [path.name for path in Path("out/.replaced").rglob("*_colour.npy.replaced")] == [
+        "a_dense_colour.npy.replaced"
+    ]
     assert list(map(len, iter_features("out"))) == [1]
 
 
@@ -1125,7 +1127,7 @@ def test_overwrite_spares_outputs_that_were_moved_aside(is_legacy) -> None:
         make_names_legacy()
     os.renames(Path("out/colour").rename("aside"), "out/colour/before")
     extract_colour(frame_step=2, overwrite=True, recursive=True)
-    (backup,) = Path("out/.replaced").rglob("before/a_colour.npy")
+    (backup,) = Path("out/.replaced").rglob("before/a_colour.npy.replaced")
     assert [len(np.load(file)) for file in (backup, "out/colour/a_colour.npy")] == [2, 1]
 
 
@@ -1141,7 +1143,7 @@ def test_overwrite_removes_only_the_output_that_a_run_named(copies: str, id: str
     video.rename("v/walk.avi")
     extract_colour(frame_step=2, overwrite=True)
     (kept,) = Path("out/.replaced").glob("*/colour")
-    left = {path.relative_to(kept).as_posix() for path in kept.rglob("*_colour.npy")}
+    left = {path.relative_to(kept).with_suffix("").as_posix() for path in kept.rglob("*_colour.npy.replaced")}
     if is_legacy:  # nothing proves that a run has chosen this name
         left.remove("s1.cam2_colour.npy")
     assert left == {f"{name}_colour.npy" for name in (id, f"{copies}/{id}", f"{copies}/s1.cam2")}
@@ -1154,7 +1156,7 @@ def test_overwrite_of_a_copy_keeps_the_outputs_of_an_unmounted_original() -> Non
     Path("v").rename(".unmounted")
     Path("v").mkdir()
     extract_colour("w", frame_step=2, overwrite=True)
-    assert list(Path("out/.replaced").rglob("a_colour.npy"))
+    assert list(Path("out/.replaced").rglob("a_colour.npy.replaced"))
 
 
 def test_segments_of_a_renamed_video_hide_no_output() -> None:

@@ -12,16 +12,28 @@ from ..models._transformers.checkpoint import WEIGHT_FILES
 from ..models.custom.base import FeatureRef
 from ..models.registry import family, is_restorable
 from ..outputs.provenance import Provenance
+from ..outputs.readers.base import SavedOutput
+from ..outputs.readers.videos.name_origins import find_output_root
+from ..outputs.run_log import RunLog
 from ..results.selectors import name_model
 from ..results.vectors import SHOTS, SPEECH
 from ..settings.shared import Group, is_shared, list_settings
+from ..storage.paths.locations import parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
 from ..weights.shards import checkpoint_names
 
 
-def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
+def locate_checkpoint(file: str, output: SavedOutput | None) -> str:
+    """Return the current path of a checkpoint that an output has recorded. It may have moved with its project."""
+    root = None if output is None else find_output_root(output)
+    return file if root is None else RunLog(parse_location(root)).locate_checkpoint(file)
+
+
+def restore_model_settings(provenance: Provenance, output: SavedOutput | None = None) -> dict[str, Any]:
     """Return the settings that load the same model again, including the user's local checkpoints.
+
+    `output` is one of the model's outputs, by which a moved checkpoint is found.
 
     Raises SettingsError if the model is not installed or such a checkpoint has changed, and WeightsError if it is
     missing.
@@ -37,7 +49,7 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
         dropped |= {"segments", "per", SHOTS, SPEECH}
     requested = provenance.restore_settings(family(provenance.feature).Settings)
     settings = {name: value for name, value in requested.items() if name.partition(".")[0] not in dropped}
-    settings |= _restore_local_checkpoints(provenance)
+    settings |= _restore_local_checkpoints(provenance, output)
     if "configuration" in provenance.settings:
         folder = find_library_folder(provenance.feature, settings.get("model_name", ""))
         if folder is not None and folder.hash_config() != provenance.settings["configuration"]:
@@ -48,7 +60,7 @@ def restore_model_settings(provenance: Provenance) -> dict[str, Any]:
     return settings
 
 
-def _restore_local_checkpoints(provenance: Provenance) -> dict[str, Any]:
+def _restore_local_checkpoints(provenance: Provenance, output: SavedOutput | None) -> dict[str, Any]:
     """Return the `model_name` or `weights` settings that point to the user's checkpoints, after checking the hashes."""
     settings: dict[str, Any] = {}
     local_files: dict[str, str] = {}
@@ -56,7 +68,7 @@ def _restore_local_checkpoints(provenance: Provenance) -> dict[str, Any]:
         # `source` is a URL or the path as the user gave it, which may be relative.
         is_local_file = weights.source and weights.file.endswith(weights.source)
         if is_local_file:
-            path = Path(weights.file)
+            path = Path(locate_checkpoint(weights.file, output))
             if verify_weights(path, Weights(path=path)) != weights.sha256:
                 raise SettingsError(
                     f"{path} has changed since the {name_model(provenance.model_label)} features were extracted"
@@ -65,9 +77,9 @@ def _restore_local_checkpoints(provenance: Provenance) -> dict[str, Any]:
             if path.parent.resolve().name == provenance.model_name and _has_model_folder(provenance):
                 settings["model_name"] = str(path.parent)
                 if _needs_weights_setting(path, provenance):
-                    local_files[key] = weights.file
+                    local_files[key] = str(path)
             else:
-                local_files[key] = weights.file
+                local_files[key] = str(path)
     if local_files and len(provenance.weights) > 1:  # one checkpoint per stream, as for I3D
         settings["weights"] = local_files
     elif local_files:

@@ -86,7 +86,7 @@ class FileSink:
         self._limits = NameLimits.for_location(root)
         self._last_folders: dict[str, tuple[str, CachedFolder]] = {}  # {model label: (subfolder, folder)}
         self._fresh_sidecars = set[str]()
-        self._resolved_folders: dict[str, str] = {}
+        self._resolved_folders: dict[str, str | None] = {}
 
     def note_fresh(self, name: str, provenance: Provenance) -> None:
         """Note that a worker has just written this output, so that the next lookup skips the check for damage."""
@@ -335,10 +335,9 @@ class FileSink:
 
     def _resolve_folder(self, folder: str) -> str | None:
         """Return a folder's real path, or None in object storage. Cached, to save system calls."""
-        path = self.storage.local_path(folder)
-        if path is not None and folder not in self._resolved_folders:
-            self._resolved_folders[folder] = os.path.realpath(path)
-        return self._resolved_folders.get(folder)
+        if folder not in self._resolved_folders:
+            self._resolved_folders[folder] = self.storage.resolve_output_folder(folder)
+        return self._resolved_folders[folder]
 
     def _read_sidecar(self, paths: OutputPaths) -> OutputMetadata | None:
         """Return the sidecar's metadata, or None if the sidecar is missing or damaged.

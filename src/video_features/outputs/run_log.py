@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -28,12 +28,13 @@ from ..settings.config_files import ConfigSnapshot
 from ..settings.parsing import parse_settings
 from ..storage import open_storage
 from ..storage.atomic_write import short_hash
-from ..storage.paths.locations import Location, display_location, parse_location, to_stored_location
+from ..storage.paths.locations import Location, absolute_path, display_location, parse_location, to_stored_location
 from .code_versions import CodeVersions
 from .file_names import ExtraFiles
 from .formats import check_format
 from .metadata_format import NewerFormatError
 from .provenance import Provenance
+from .relocation import Relocation
 from .run_files import read_run_bytes, read_run_files
 
 log = logging.getLogger(__name__)
@@ -155,6 +156,8 @@ class RunLog:
         # `unregister_run` may remove the run file only if it did not exist before this call.
         self._new_run_file = None if self._exists_locally(name) else name
         content["started_at"] = datetime.now(UTC).isoformat()  # copying a folder changes the files' times
+        if isinstance(self._storage.root, Path):
+            content["root"] = str(absolute_path(self._storage.root))
         self._storage.write(name, json.dumps(content).encode())
         if replaces and self._run_file not in ("", name):
             self._storage.remove([self._run_file])
@@ -259,8 +262,30 @@ class RunLog:
         return self._latest[feature, model].get(video.recorded_key())
 
     def list_failed_videos(self, features: Iterable[Provenance]) -> list[Video]:
-        """Return the videos whose latest outcome is a failure for any of the features."""
-        return [video for video, outcome in self._iter_videos(features) if outcome.status == "failed"]
+        """Return the videos whose latest outcome is a failure for any of the features, at their current paths."""
+        outcomes = dict(self._iter_videos(features))
+        runs = self._list_local_runs()
+        run_by_path = {video.path: run for run in reversed(runs) for video in run.videos or ()}
+        failed = []
+        for video, outcome in outcomes.items():
+            if outcome.status == "failed":
+                moved = run_by_path.get(video.path, runs[0]).relocate(video) if runs else video
+                if moved == video or moved not in outcomes:
+                    failed.append(moved)
+        return list(dict.fromkeys(failed))
+
+    def locate_checkpoint(self, path: str) -> str:
+        """Return the current path of a recorded checkpoint. The caller compares its hash."""
+        if Path(path).exists():
+            return path
+        places = (run.relocation.locate(path) for run in self._list_local_runs() if run.relocation is not None)
+        return next((place for place in places if Path(place).exists()), path)
+
+    def _list_local_runs(self) -> list[RunMetadata]:
+        if self._is_local:
+            with log_and_ignore(OutputError, log, "Cannot follow a move of the project"):
+                return self.list_runs()
+        return []
 
     def list_logged_videos(self, feature: Provenance) -> list[Video]:
         return [video for video, _ in self._iter_videos([feature])]
@@ -355,6 +380,7 @@ class RunMetadata:
         list_digest: Distinguishes the runs of different streamed list files. It is not read back.
         num_videos: The length of the whole list; of a streamed list, if the run has ended. Set only when read.
         extras: The files that the run writes beside the arrays, by `model_label`. Empty in legacy files.
+        relocation: Finds the run's paths after the project has moved. Set only when read.
     """
 
     features: list[Provenance]
@@ -366,6 +392,27 @@ class RunMetadata:
     list_digest: str = ""
     num_videos: int | None = None
     extras: dict[str, ExtraFiles] = field(default_factory=dict)
+    relocation: Relocation | None = None
+
+    def relocate(self, video: Video) -> Video:
+        """Return one of the run's videos with its current path."""
+        path = video.path if self.relocation is None else self.relocation.locate(video.path)
+        return video if path == video.path else create_listed_video(path, *video.key()[1:])
+
+    @cached_property
+    def relocated(self) -> RunMetadata:
+        """The run with the current paths of its folders and videos."""
+
+        def locate(folder: Location) -> Location:
+            if self.relocation is None or not isinstance(folder, Path):
+                return folder
+            return Path(self.relocation.locate(str(folder)))
+
+        settings = self.settings
+        if settings.input_root is not None:
+            settings = replace(settings, input_root=locate(settings.input_root))
+        videos = None if self.videos is None else list(map(self.relocate, self.videos))
+        return replace(self, settings=settings, videos=videos, folders=list(map(locate, self.folders)))
 
     def get_recorded_settings(self) -> dict[str, str]:
         """Return the settings that determine where the outputs are and what they contain."""
@@ -413,4 +460,4 @@ class RunMetadata:
         check_format(settings.on_extraction)
         names = list(map(str, data.get("extractor_names", ())))
         extras = {label: ExtraFiles(**files) for label, files in data.get("extras", {}).items()}
-        return cls(features, settings, None, names=names, extras=extras)
+        return cls(features, settings, None, names=names, extras=extras, relocation=Relocation(root, data.get("root")))

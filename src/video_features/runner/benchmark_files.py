@@ -8,10 +8,9 @@ import json
 import logging
 import zipfile
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
-from itertools import product
 from pathlib import Path, PurePath
 from typing import IO, Any, NamedTuple
 
@@ -23,12 +22,13 @@ from ..errors import OutputError, SettingsError, is_access_error, missing_extra_
 from ..extraction import ExtractorCore
 from ..media.timeline.segments import Segment
 from ..messages import Hint, Message
+from ..model_info.trained_inputs import AUTO_STEP
 from ..models.registry import is_restorable
 from ..outputs.comparison.one_kind import Example, ExampleComparer
 from ..outputs.comparison.policies import ADD_TO_FOLDER
-from ..outputs.edited_files import can_open
 from ..outputs.file_names import get_model_folder
 from ..outputs.formats import Format, list_array_formats, pt
+from ..outputs.kind_marker import KindMarker
 from ..outputs.provenance import Provenance, get_revision
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.index import OutputIndex, describe_paths
@@ -43,10 +43,14 @@ from ..results.time_ranges import ROUNDING_TOLERANCE_SECONDS
 from ..settings import RunSettings
 from ..settings.recipes import BenchmarkArray, BenchmarkFile, Recipe
 from ..settings.recipes.benchmark_spec import TORCH_SUFFIXES
+from ..settings.recipes.recipe import list_features_with_rows
 from ..storage.atomic_write import short_hash
+from ..storage.owned_files import choose_free_suffix
 from ..storage.paths.locations import display_location, parse_location
-from .recipe_folder import RecipeFolder
+from ..storage.replaced_storage import REPLACED_SUFFIX
+from .recipe_folder import FileLayout, RecipeFolder
 from .recipe_gaps import Rows, fill_gaps, may_have_gaps
+from .recipe_withdrawal import list_hdf5_items
 from .request import Request
 
 log = logging.getLogger(__name__)
@@ -56,7 +60,7 @@ OutputsByVideo = Mapping[str, Mapping[str, SavedOutput]]  # {video: {feature: ou
 FIRST_JOURNAL_REVISION = 9  # features of this revision or later are newer than any legacy file
 
 
-def get_recipe_to_write(request: Request, extractors: Iterable[ExtractorCore]) -> Recipe | None:
+def get_recipe_to_write(request: Request, extractors: Sequence[ExtractorCore]) -> Recipe | None:
     """Return the recipe whose files a run writes, if any. Raises SettingsError if the features do not fit it."""
     run, recipe = request.run, request.recipe
     if recipe is None or run.on_extraction == "print":
@@ -69,6 +73,7 @@ def get_recipe_to_write(request: Request, extractors: Iterable[ExtractorCore]) -
         raise SettingsError(missing_extra_message(f"the recipe {recipe.name}", "datasets", library="h5py"))
     needed_keys = [key for _feature, key in _list_needed_outputs(recipe)]
     recipe.check({extractor.feature: extractor.output_spec.count_crops(needed_keys) for extractor in extractors})
+    _warn_about_varying_stride(recipe, extractors)
     if isinstance(run.output_path, str):  # a URL; a local folder is a Path
         log.warning(
             Message(
@@ -87,6 +92,17 @@ def _check_recipe_name(recipe: Recipe, run: RunSettings) -> None:
         return
     if is_restorable(recipe.name) or recipe.name in (*recipe.features, CONFIGS_FOLDER) or recipe.name.startswith("."):
         raise SettingsError(f"recipe {run.recipe}: OUTPUT/{recipe.name} is reserved for other files; rename the recipe")
+
+
+def _warn_about_varying_stride(recipe: Recipe, extractors: Sequence[ExtractorCore]) -> None:
+    """Warn if the user has asked for `frame_step="auto"`. It is not the default in a recipe's files."""
+    for extractor in extractors:
+        shared = extractor.settings.shared
+        has_rows = extractor.feature in list_features_with_rows(recipe.files) and not (shared.every or shared.segments)
+        if has_rows and getattr(extractor.settings, "frame_step", None) == AUTO_STEP:
+            cause = "recipe {}: its files have no times, and with {frame_step}, their stride depends on the frame rate"
+            hint = Hint("for one stride, use {frame_step} or {extraction_fps}", frame_step=1)
+            log.warning(Message(cause, recipe.name, frame_step=AUTO_STEP, hints=[hint]))
 
 
 def _warn_if_output_is_ignored(recipe: Recipe, run: RunSettings) -> None:
@@ -138,8 +154,9 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
     provenances = list(provenances)
     outputs_by_video = _group_outputs(root, provenances)
     _check_arrays_exist(recipe, outputs_by_video)
-    folder = RecipeFolder(recipe, root, run)
-    outdated = [file for file in _list_files(recipe, folder, outputs_by_video) if run.verify or not file.is_complete()]
+    folder = RecipeFolder(recipe.name, root, run)
+    files = _list_files(recipe, folder, outputs_by_video)
+    outdated = [file for file in files if run.verify or not file.is_complete()]
     num_written = 0
     if outdated:
         with folder.lock():
@@ -149,6 +166,10 @@ def write_benchmark_files(recipe: Recipe, root: Path, provenances: Iterable[Prov
                 outdated = _list_files(recipe, folder, _group_outputs(root, provenances, omissions))
             outdated = [file for file in outdated if run.verify or not file.is_complete()]
             outdated = _drop_changed_videos(outdated, root, verify=run.verify)
+            paths = {file.file.path for file in outdated}
+            layouts = [_describe_layout(one, provenances) for one in recipe.files if one.path in paths]
+            _clear_other_kinds(folder, layouts, files)
+            folder.save_layouts(layouts)
             for file in outdated:
                 num_written += file.update()
                 if isinstance(file, _SharedFile):
@@ -261,22 +282,35 @@ def _describe_change(source: SavedSource, path: str, relation: Relation) -> _Cha
     return _Change(path, "changed since extraction")
 
 
-def remove_benchmark_files(
-    recipe: Recipe, root: Path, videos: Collection[str], provenances: Iterable[Provenance], run: RunSettings
+def _clear_other_kinds(
+    folder: RecipeFolder, layouts: Sequence[FileLayout], files: Sequence[_VideoFile | _SharedFile]
 ) -> None:
-    """Remove the recipe's files for the videos with these output names. Call this while their outputs still exist."""
-    if not videos:
-        return
-    folder = RecipeFolder(recipe, root, run)
-    with folder.lock():
-        outputs_by_video = _group_outputs(root, provenances)
-        for file in recipe.files:
-            files_by_video = _list_video_files(file, folder, outputs_by_video)
-            if file.is_shared:  # one HDF5 file holds all videos
-                _SharedFile(file, folder, files_by_video).remove_videos(videos)
-            else:
-                for video in videos:
-                    files_by_video.get(video, _VideoFile(file, folder, video, {})).remove()
+    """Before the first file with other values is written, as after a change of the model, clear away the old files.
+
+    A file that the current outputs cannot replace is renamed, because it may be the only copy of its values.
+    """
+    orphans = []
+    for layout in layouts:
+        old = folder.layouts.get(layout.path, layout)
+        if old.kinds == layout.kinds or not all(old.kinds.values()):
+            continue
+        current = set[str]()
+        for file in files:
+            if file.file.path == layout.path:
+                current.update([layout.path] if isinstance(file, _SharedFile) else file.crop_names)
+                if not file.is_complete():
+                    file.remove()
+        orphans += [name for name in folder.list_files(layout.path) if name not in current]
+    for name in orphans:
+        folder.storage.add_suffix(name, choose_free_suffix(folder.storage, name, REPLACED_SUFFIX))
+    if orphans:
+        message = "%s: renamed %s with other values, such as %s, to NAME%s, because their videos have no new features"
+        log.warning(message, folder.path, pluralize(len(orphans), "file"), orphans[0], REPLACED_SUFFIX)
+
+
+def _describe_layout(file: BenchmarkFile, provenances: Iterable[Provenance]) -> FileLayout:
+    markers = (KindMarker.from_provenance(one) for one in provenances if one.feature in file.features)
+    return FileLayout.from_file(file, {marker.model_folder: marker.kind.decode() for marker in markers})
 
 
 def _group_outputs(root: Path, provenances: Iterable[Provenance], omissions: Omissions | None = None) -> OutputsByVideo:
@@ -494,6 +528,11 @@ class _SharedFile:
     def is_complete(self) -> bool:
         return self.folder.is_up_to_date(self.input_digest, self.file.path, {self.file.path: self._compare})
 
+    def remove(self) -> None:
+        if self.folder.has_written(self.file.path):
+            self.folder.set_aside_if_edited(self.file.path, self._old_size, self._compare)
+            self.folder.remove(self.file.path)
+
     def update(self) -> int:
         """Write the HDF5 file with all videos, and return the number of files written, which is always 1."""
         import h5py
@@ -513,32 +552,12 @@ class _SharedFile:
                 for name, array in entry.build_arrays().items():
                     yield name.format(video=entry.video), array, entry
 
-    def remove_videos(self, videos: Iterable[str]) -> None:
-        """Rewrite the HDF5 file without the datasets of these videos, and mark it as outdated in the index."""
-        import h5py
-
-        if self._old_size is None:  # we did not write the file
-            return
-        self.folder.set_aside_if_edited(self.file.path, self._old_size, self._compare)
-        if not can_open(self.folder.storage, self.file.path):  # the end of the run writes it again
-            return
-        removed_datasets = {name.format(video=video) for video, name in product(videos, self.file.arrays)}
-        with (
-            self.folder.write(self.file.path, self._old_size, self._compare) as temporary,
-            h5py.File(self.path, "r", locking=False) as old,
-            h5py.File(temporary, "w-", locking=False) as new,
-        ):
-            for name, item in _list_hdf5_items(old).items():
-                if name not in removed_datasets and isinstance(item, h5py.Dataset):
-                    new[name] = item[()]
-        self.folder.add_to_index("", self.file.path, [self.file.path])  # an empty input digest never matches
-
     def _compare(self, path: Path) -> bool | None:
         """See `Comparison`. The file may lack the latest videos. Other names or shapes come from another recipe."""
         import h5py
 
         with h5py.File(path, "r", locking=False) as file:
-            items = _list_hdf5_items(file)
+            items = list_hdf5_items(file)
             if file.attrs or any(item.attrs for item in items.values()):
                 return False
             datasets = {name: item for name, item in items.items() if isinstance(item, h5py.Dataset)}
@@ -556,13 +575,6 @@ def _read_zip_members(file: io.BytesIO) -> dict[str, bytes] | None:
     with log_and_ignore(Exception, log, "Cannot read the arrays"), zipfile.ZipFile(file) as archive:
         return {name: archive.read(name) for name in archive.namelist()}
     return None
-
-
-def _list_hdf5_items(file: Any) -> dict[str, Any]:
-    """Return all groups and datasets by their paths."""
-    items: dict[str, Any] = {}
-    file.visititems(items.__setitem__)
-    return items
 
 
 def _get_format(suffix: str) -> Format:

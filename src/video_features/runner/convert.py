@@ -28,7 +28,7 @@ from ..outputs.formats import SEGMENT_FORMATS, list_format_names, normalize_form
 from ..outputs.provenance import OutputMetadata
 from ..outputs.readers.base import SavedOutput
 from ..outputs.readers.guard_inputs import folder_inputs
-from ..outputs.readers.index import OutputIndex, open_index
+from ..outputs.readers.index import OutputIndex, open_any_folder
 from ..outputs.readers.replaced_videos import ReplacedVideos
 from ..outputs.readers.videos.relation import Relation
 from ..outputs.set_aside import ReplacedOutputs, list_replaced_folders, lock_model_folder, set_aside
@@ -42,6 +42,7 @@ from ..storage.atomic_write import remove_stale_temporaries
 from ..storage.paths.locations import Location, display_location, parse_location
 from ..storage.write_guard import WriteGuard, warn_if_named_like_a_file
 from .lazy_run import Run
+from .recipe_withdrawal import group_names_by_model, withdraw_from_recipes
 from .resume.known_videos import list_permitted_outputs
 from .resume.missing_namesakes import is_of_missing_namesake
 from .resume.update_decision import Verb, WantedOutput
@@ -106,7 +107,7 @@ def convert(
         raise SettingsError(
             f"{display_location(target)}: give a folder outside of {display_location(source)}, which is never modified"
         )
-    index = open_index(source)
+    index = open_any_folder(source)
     index.warn_about_unfinished()
     index.warn_about_missing()
     outputs = [output for output in index.outputs if output.matches(feature)]
@@ -186,7 +187,10 @@ def _replace_all(
     own_folders = set[str]()
     for of_model in _group_by_label(differing).values():
         model_folder = get_model_folder(of_model[0].provenance)
-        with lock_model_folder(storage, model_folder, run.claim_seconds):
+        with (
+            withdraw_from_recipes(group_names_by_model(of_model), run),
+            lock_model_folder(storage, model_folder, run.claim_seconds),
+        ):
             own_folders.add(set_aside(storage, model_folder, of_model, {}))
     sidecars = (storage.local_path(sink.get_marker_name(output.name, output.provenance)) for output in outputs)
     remove_stale_temporaries(*filter(None, sidecars))

@@ -244,6 +244,7 @@ class DryRun:
             guard = FolderGuard(self._folder.decider, inputs)
             guard.check()
             self._set_aside = guard.list_pending()
+            self._folder.decider.returning = {(name, output.name) for name, output in guard.list_returning()}
         self._unverified = UnverifiedOutputsNotice(self._folder.context, request.recipe)
         self._other_format = OtherFormatNotice(self._folder.context)
 
@@ -255,6 +256,11 @@ class DryRun:
     def num_set_aside(self) -> int:
         """How many outputs with other values `overwrite` would move out of the models' folders."""
         return len(self._set_aside)
+
+    @property
+    def num_taken_back(self) -> int:
+        """How many outputs that were set aside would return, because they match the run."""
+        return len(self._folder.decider.returning)
 
     def iter_plans(self) -> Iterator[Plan]:
         """Yield a plan for each video. An extractor whose weights are unusable fails in every plan."""
@@ -324,7 +330,8 @@ class DryRun:
             pruned = decide_removals(index, PruneScope(index, self._folders, self._run))
             pruned += decide_duplicate_removals(index, self._folder.context, self._videos, self._folders)
             index = self._simulate_removals(pruned, index)
-            for _, _, old in decide_replaced_removals(self._run, list_model_folders(self._extractors), self._folders):
+            model_folders = list_model_folders(self._extractors)
+            for _, _, old in decide_replaced_removals(self._run, model_folders, self._folders, index):
                 pruned += old
             index.warn_about_deleted_from_copy()
         if datasets := list_datasets(self._videos):

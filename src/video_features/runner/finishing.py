@@ -8,9 +8,10 @@ from pathlib import Path
 
 from ..errors import VideoFeaturesError, pluralize
 from ..outputs.readers.videos.saved_videos import SavedSource
-from .benchmark_files import remove_benchmark_files, write_benchmark_files
+from .benchmark_files import write_benchmark_files
 from .preparing.prepared_run import PreparedRun
 from .prune import remove_outputs
+from .recipe_withdrawal import group_names_by_model, withdraw_from_recipes
 from .resume.known_videos import count_missing, open_run_index
 from .resume.prune_scope import PruneScope
 from .resume.removals import Removal, count_removed_videos, decide_duplicate_removals, decide_removals
@@ -28,7 +29,7 @@ def prune_outputs(prepared: PreparedRun) -> int:
     removals += decide_duplicate_removals(index, prepared.context, prepared.inputs.listed, prepared.inputs.folders)
     removed = _remove(prepared, removals, scope.is_gone)
     for dated_run, dated_scope, old in decide_replaced_removals(
-        prepared.run, prepared.model_folders, prepared.inputs.folders
+        prepared.run, prepared.model_folders, prepared.inputs.folders, index
     ):
         removed += remove_outputs(old, dated_scope.is_gone, dated_run)
     index.warn_about_deleted_from_copy()
@@ -47,11 +48,9 @@ def prune_or_report_episodes(prepared: PreparedRun) -> int:
 
 
 def _remove(prepared: PreparedRun, removals: list[Removal], is_gone: Callable[[SavedSource], bool]) -> list[Removal]:
-    if prepared.recipe is not None and isinstance(prepared.root, Path):
-        names = {output.name for removal in removals for output in removal.outputs}
-        provenances = prepared.context.provenance.values()
-        remove_benchmark_files(prepared.recipe, prepared.root, names, provenances, prepared.run)
-    return remove_outputs(removals, is_gone, prepared.run)
+    names = group_names_by_model(output for removal in removals for output in removal.outputs)
+    with withdraw_from_recipes(names, prepared.run, prepared.recipe):
+        return remove_outputs(removals, is_gone, prepared.run)
 
 
 def write_recipe_files(prepared: PreparedRun) -> None:

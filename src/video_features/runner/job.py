@@ -31,6 +31,7 @@ from .finishing import (
 )
 from .notices import RunNotices, describe_idle_tensor_cores
 from .preparing.prepared_run import PreparedRun, prepare_run
+from .recipe_withdrawal import adopt_legacy_files
 from .request import Request
 from .resume.update_decision import NO_EXTRAS, Decision, Verb
 from .run_registration import register_run, save_settings
@@ -86,6 +87,9 @@ class Job:
                 self.prepared.run_log.unregister_run()
                 self.prepared.new_folders.remove_if_empty()
             raise
+        finally:
+            if self.prepared.guard is not None:
+                self.prepared.guard.report_way_back()
 
     def locate_files(self, outcome: Outcome) -> tuple[Location, ...]:
         """Return an outcome's files after the run, when a dataset format has packed them into a shard."""
@@ -128,6 +132,7 @@ class Job:
         is_writable = write_error is None
         guard = prepared.guard
         if guard is not None and is_writable:
+            adopt_legacy_files(prepared.recipe, prepared.model_folders, run)
             guard.start()
         storage = prepared.context.sink.storage
         claims = None

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import replace
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
+from string import Formatter
 from typing import Any
 
 from .._utils.logs import log_and_ignore
@@ -16,7 +18,7 @@ from ..messages import Message
 from ..outputs.edited_files import can_open
 from ..outputs.readers.layouts.array_files import translate_read_errors
 from ..settings import RunSettings
-from ..settings.recipes import Recipe
+from ..settings.recipes import BenchmarkFile
 from ..storage import open_storage
 from ..storage.caches.disk_cache import read_cache_entry, write_cache_entry
 from ..storage.journal import Journal, WrittenFile
@@ -29,6 +31,35 @@ log = logging.getLogger(__name__)
 Comparison = Callable[[Path], bool | None]
 LEGACY_TIME_KEY = ""  # in the index: the time at which a release without a journal last wrote it
 MAX_NAMED_FILES = 3
+RECIPES_FOLDER = ".video_features/recipes"
+INDEX_SUFFIX, JOURNAL_SUFFIX, LAYOUT_SUFFIX = ".json", ".jsonl", ".layout"
+
+
+@dataclass(frozen=True)
+class FileLayout:
+    """Where one of a recipe's files puts the values of which models. A run without the recipe needs to know that too.
+
+    Attributes:
+        path: The file name, with `{video}` and `{crop}`.
+        datasets: The names in a file that holds all videos, with `{video}`. Empty for any other file.
+        kinds: {model's folder: its `KindMarker.kind`}. For legacy files, {feature: ""}.
+    """
+
+    path: str
+    datasets: list[str]
+    kinds: dict[str, str]
+
+    @classmethod
+    def from_file(cls, file: BenchmarkFile, kinds: dict[str, str]) -> FileLayout:
+        return cls(file.path, list(file.arrays) if file.is_shared else [], kinds)
+
+    def has_values_of(self, model_folder: str) -> bool:
+        return model_folder in self.kinds or model_folder.partition("/")[0] in self.kinds
+
+    def matches(self, name: str) -> bool:
+        fields = {"video": ".+", "crop": r"\d+", None: ""}
+        parts = (re.escape(text) + fields[field] for text, field, *_ in Formatter().parse(self.path))
+        return re.fullmatch("".join(parts), name) is not None
 
 
 class RecipeFolder:
@@ -40,24 +71,48 @@ class RecipeFolder:
     Attributes:
         index: {file name: [digest of the inputs, size in bytes, ...]}. If each crop has its own file, the key is the
             first crop's name, and there is one size per crop.
+        layouts: By path, also those of earlier versions of the recipe. A layout is saved before its first file.
     """
 
-    def __init__(self, recipe: Recipe, root: Path, run: RunSettings) -> None:
-        self.path = root / recipe.name
+    def __init__(self, name: str, root: Path, run: RunSettings) -> None:
+        self.path = root / name
         self.storage = open_storage(self.path)
         self._root = root
-        self._name = recipe.name
+        self._name = name
         self._run = run
-        self._index_path = root / ".video_features" / "recipes" / f"{recipe.name}.json"
+        self._metadata = open_storage(root / RECIPES_FOLDER)
+        self._index_path = root / RECIPES_FOLDER / f"{name}{INDEX_SUFFIX}"
         self._edited = set[str]()  # the edited files that stay in place
         self._touched: list[WrittenFile] = []  # unedited files whose time the journal lacks, as in a copied folder
         self._read()
 
     def _read(self) -> None:
         self.index: dict[str, list[Any]] = json.loads(read_cache_entry(self._index_path, self._name) or "{}")
-        journal = Journal(open_storage(self._index_path.parent), f"{self._name}.jsonl", WrittenFile)
+        journal = Journal(self._metadata, self._name + JOURNAL_SUFFIX, WrittenFile)
         self._files = OwnedFiles(self.storage, journal, records_times=True)
         self._versions = journal.versions
+        self.layouts: dict[str, FileLayout] = {}
+        with log_and_ignore((FileNotFoundError, ValueError, TypeError), log, "%s has no saved layout", self._name):
+            saved = json.loads(self._metadata.read(self._name + LAYOUT_SUFFIX))
+            self.layouts = {layout.path: layout for layout in (FileLayout(**fields) for fields in saved)}
+
+    def save_layouts(self, layouts: Iterable[FileLayout]) -> None:
+        merged = self.layouts | {layout.path: layout for layout in layouts}
+        if merged != self.layouts:
+            self._metadata.write(self._name + LAYOUT_SUFFIX, json.dumps(list(map(asdict, merged.values()))).encode())
+            self.layouts = merged
+
+    def has_written(self, name: str) -> bool:
+        return name in self._versions or name in self.index
+
+    def list_files(self, path: str) -> list[str]:
+        """Return the existing files that were written with the layout `path`. The longest pattern that fits counts."""
+        layouts = sorted(self.layouts.values(), key=lambda layout: len(layout.path), reverse=True)
+        names = []
+        for name in filter(self.storage.has_entry, self._versions):
+            if path == next((layout.path for layout in layouts if layout.matches(name)), None):
+                names.append(name)
+        return names
 
     @contextmanager
     def lock(self) -> Iterator[None]:
@@ -128,7 +183,7 @@ class RecipeFolder:
 
         return Policy(set_aside=USERS_FILES, is_disposable=is_disposable)
 
-    def set_aside_if_edited(self, name: str, old_size: int, compare: Comparison) -> None:
+    def set_aside_if_edited(self, name: str, old_size: int | None, compare: Comparison = lambda path: None) -> None:
         """Rename a file that still opens and is not what we wrote. `old_size` is its size in the index."""
         self._edited.discard(name)
         self._files.protect_users_file(name, self._choose_policy(name, old_size, compare))
@@ -142,7 +197,9 @@ class RecipeFolder:
             return bool(status.st_mtime_ns <= self.index[LEGACY_TIME_KEY][0])  # the index was written last
         return has_our_content
 
-    def write(self, name: str, old_size: int | None, compare: Comparison) -> AbstractContextManager[Path]:
+    def write(
+        self, name: str, old_size: int | None, compare: Comparison = lambda path: None
+    ) -> AbstractContextManager[Path]:
         """Yield a temporary path, and rename it to `name` if the block succeeds.
 
         Raises OutputError if a file that we never wrote is in the way, such as the benchmark's published file.

@@ -274,14 +274,14 @@ def _describe_notes(state: Status, is_verified: bool, style_note: Callable[[str]
         yield "  To recompute damaged outputs, rerun `extract --verify` or `convert --verify`."
 
 
-def _with_current_weights(logged: Provenance) -> tuple[Provenance, list[str]]:
+def _with_current_weights(logged: Provenance, run_log: RunLog) -> tuple[Provenance, list[str]]:
     """Hash the logged checkpoint files again. Returns the updated provenance, and notes on files that have changed."""
     weights = dict(logged.weights)
     notes: list[str] = []
     for key, old in logged.weights.items():
         if not old.has_file:
             continue
-        path, sha256 = Path(old.file), old.sha256
+        path, sha256 = Path(run_log.locate_checkpoint(old.file)), old.sha256
         try:
             sha256 = verify_weights(path, Weights(path=path))
         except OSError:
@@ -303,7 +303,7 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool, is_lates
     logged = group.provenance
     settings = {**logged.settings, **latest.get_recorded_settings()}
     report = Status(logged.feature, logged.model_name, settings, latest.started_at)
-    provenance, report.notes = _with_current_weights(logged)
+    provenance, report.notes = _with_current_weights(logged, group.run_log)
     run = replace(latest.settings, verify=verify)
     sink = create_sink(run, cache_listings=True)
     rerun = _Rerun(group, index, sink, provenance, run)

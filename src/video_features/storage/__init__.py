@@ -6,10 +6,12 @@ from .base import FileStat, Storage
 from .local_storage import LocalStorage
 from .object_storage import ObjectStorage
 from .paths.locations import Location
+from .replaced_storage import ReplacedStorage, is_in_replaced_folder
 
 __all__ = ["FileStat", "Storage", "open_storage"]
 
 
 def open_storage(root: Location, *, cache_listings: bool = False) -> Storage:
     """Return the storage for an output folder or URL. Use `cache_listings` if many files will be looked up."""
-    return LocalStorage(root) if isinstance(root, Path) else ObjectStorage(root, cache_listings=cache_listings)
+    storage = LocalStorage(root) if isinstance(root, Path) else ObjectStorage(root, cache_listings=cache_listings)
+    return ReplacedStorage(storage) if is_in_replaced_folder(root) else storage

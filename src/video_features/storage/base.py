@@ -49,11 +49,13 @@ class Storage(ABC):
     Attributes:
         concurrency: The number of parallel requests that gives the best throughput.
         has_fast_size: Whether `size` works without a network request.
+        suffix: What the storage appends to the name of each file that it writes. See `ReplacedStorage`.
     """
 
     root: Location
     concurrency: int
     has_fast_size: bool
+    suffix = ""
 
     def location(self, name: str) -> Location:
         """Return the path or URL of a file or folder, or the root for an empty name."""
@@ -63,6 +65,15 @@ class Storage(ABC):
         """Return a file's local path, which can be memory-mapped, or None in object storage."""
         location = self.location(name)
         return location if isinstance(location, Path) else None
+
+    def get_stored_name(self, name: str) -> str:
+        """Return the name under which other programs find a file."""
+        return name
+
+    def resolve_output_folder(self, folder: str) -> str | None:
+        """Return the real path at which the relative paths of a folder's outputs start, or None in object storage."""
+        path = self.local_path(folder)
+        return None if path is None else os.path.realpath(path)
 
     @abstractmethod
     def list_folder(self, folder: str) -> dict[str, bool]:

@@ -538,8 +538,9 @@ def check_users_outputs(folder: Path, seed: int) -> None:
         assert names >= set(ids), (seed, archive.history)
 
 
-def read_files(folder: Path) -> dict[Path, bytes]:
-    return {path.relative_to(folder): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+def read_files(folder: Path) -> dict[str, bytes]:
+    files = filter(Path.is_file, folder.rglob("*"))
+    return {str(path.relative_to(folder)).removesuffix(".replaced"): path.read_bytes() for path in files}
 
 
 def main() -> None:

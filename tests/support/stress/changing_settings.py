@@ -1,10 +1,16 @@
 """Changes the settings and formats of an output folder at random, and checks it at every rename, link and removal.
 
 The folder is then as a kill would leave it. Some runs are really cut short: the folder is put back to such a moment.
+Other runs fail, prune, or go back to earlier settings, and the project moves. Three invariants hold:
+
+1. A recipe's files hold no value whose output was set aside or pruned.
+2. Nothing is lost by trying a setting: outputs return with their settings, and are not computed again.
+3. A recursive pattern finds one kind of value.
 
     PYTHONPATH=tests python -m support.stress.changing_settings 200
 """
 
+import json
 import os
 import random
 import shlex
@@ -15,6 +21,7 @@ from contextlib import chdir, contextmanager, suppress
 from fractions import Fraction
 from pathlib import Path
 
+import h5py
 import numpy as np
 import pyarrow.parquet as pq
 import pytest
@@ -22,23 +29,40 @@ import pytest
 from support.media.media_files import write_video
 from support.models import transparent_models
 from support.running import run_cli
-from video_features import load_features, stack_features
+from video_features import load_features, stack_features, status
 from video_features.errors import VideoFeaturesError
 
 NAMES = "abcd"
 FORMATS = ("numpy", "numpy", "pickle", "parquet")
+RECIPE = """
+feature: pixels
+files:
+  - {path: "{video}.npy", array: pixels}
+  - {path: all.h5, arrays: {"{video}": pixels}}
+"""
 
 
-def read_plainly(folder):
-    """Yield the array of each video, as a program without video_features reads it."""
-    for path in folder.glob("*_pixels.npy"):
-        yield np.load(path)
-    for path in folder.glob("*_pixels.pkl"):
-        yield np.load(path, allow_pickle=True)
-    for path in folder.glob("*.parquet"):
+def read_outputs():
+    """Yield each video's name and array, as a program without video_features finds them in all subfolders."""
+    for path in (*Path("out").rglob("*_pixels.npy"), *Path("out").rglob("*_pixels.pkl")):
+        yield path.name[0], np.load(path, allow_pickle=True)
+    for path in Path("out").rglob("*.parquet"):
         rows = pq.read_table(path).to_pandas()
-        for _, of_video in rows.groupby("video"):
-            yield np.stack(of_video["values"])
+        for name, of_video in rows.groupby("video"):
+            yield name, np.stack(of_video["values"])
+
+
+def read_recipe_files():
+    for path in Path("out/mine").glob("*.npy"):
+        yield path.stem, np.load(path)
+    for path in Path("out/mine").glob("*.h5"):
+        with h5py.File(path, locking=False) as file:
+            yield from [(name, file[name][()]) for name in file]
+
+
+def list_computed():
+    lines = Path("out/outcomes.jsonl").read_text().splitlines()
+    return [entry["path"] for entry in map(json.loads, lines) if entry["status"] == "done"]
 
 
 def get_kind(array):
@@ -84,15 +108,22 @@ class Project:
         self.random = random.Random(seed)
         self.irreplaceable = {}  # the embeddings of deleted and damaged videos, by name
         self.problems = []
+        Path("mine.yaml").write_text(RECIPE)
         Path("v").mkdir()
         for name in NAMES:
             frames = np.full((4, 4, 4, 3), 40 + 40 * NAMES.index(name), np.uint8)
             write_video(Path(f"v/{name}.mp4"), frames, fps=Fraction(4))
 
     def check(self):
-        kinds = set(map(get_kind, read_plainly(Path("out/pixels"))))
+        outputs, derived = list(read_outputs()), list(read_recipe_files())
+        kinds = {get_kind(array) for _, array in (*outputs, *derived)}
         if len(kinds) > 1:
             self.problems.append(f"the folder has {kinds}")
+        # An existing video's output may be missing for a moment, while it is rewritten in another format.
+        rewritable = {path.stem for path in Path("v").iterdir()} if outputs else set()
+        orphans = {name for name, _ in derived} - {name for name, _ in outputs} - rewritable
+        if orphans:
+            self.problems.append(f"the recipe has {orphans}, whose outputs are gone")
 
     def check_nothing_is_lost(self):
         for name, saved in self.irreplaceable.items():
@@ -115,7 +146,49 @@ class Project:
     def choose_command(self):
         words = ["extract", "pixels", "v", "-o", "out", "--runtime", "torch"]
         words += ["--fps", self.random.choice("24"), "--format", self.random.choice(FORMATS)]
-        return words + [option for option in ("--normalize", "--overwrite") if self.random.random() < 0.5]
+        words += [
+            option for option in ("--normalize", "--overwrite", "--recipe=mine.yaml") if self.random.random() < 0.6
+        ]
+        if self.random.random() < 0.1:
+            words.append("--prune")
+            self.irreplaceable = {
+                name: one for name, one in self.irreplaceable.items() if Path(f"v/{name}.mp4").exists()
+            }
+        return words
+
+    def move(self):
+        before = self.count_left()
+        target = Path(f"../{Path.cwd().name}-moved").resolve()
+        os.chdir(target.parent)
+        Path(target.name.removesuffix("-moved")).rename(target)
+        os.chdir(target)
+        assert self.count_left() == before
+
+    def count_left(self):
+        with suppress(VideoFeaturesError):  # no run is logged
+            return [(report.done, report.left, report.failed.total()) for report in status("out")]
+        return None
+
+    def check_outputs_have_returned(self, words):
+        kind = int(words[words.index("--fps") + 1]), "--normalize" in words
+        for name, saved in self.irreplaceable.items():
+            if get_kind(saved) == kind and not any(name == other for other, _ in read_outputs()):
+                self.problems.append(f"the features of {name} have not returned")
+
+    def fail_and_go_back(self, words):
+        """After an `--overwrite` in which every video fails, the old command restores the folder."""
+        before, computed = {name: array.tolist() for name, array in read_outputs()}, list_computed()
+        failing = [*words, "--fps", "3", "--video-stream", "7", "--overwrite"]
+        result = self.run([word for word in failing if word != "--prune"], self.choose_kill())
+        assert result is None or result.exit_code == 1, result.output
+        old = [word for word in words if word != "--overwrite"]
+        self.run(old, self.choose_kill())
+        result = self.run(old)
+        assert {name: array.tolist() for name, array in read_outputs()} == before, result.output
+        assert list_computed() == computed, result.output
+
+    def choose_kill(self):
+        return self.random.randint(1, 50) if self.random.random() < 0.5 else None
 
     def run(self, words, kill_at=None):
         count = 0
@@ -139,15 +212,21 @@ class Project:
     def step(self):
         if self.random.random() < 0.25:
             self.lose_video()
-        kill_at = self.random.randint(1, 40) if self.random.random() < 0.6 else None
-        result = self.run(self.choose_command(), kill_at)
+        if self.random.random() < 0.2:
+            self.move()
+        words = self.choose_command()
+        result = self.run(words, self.choose_kill())
         if result is not None and "To continue:" in result.output:
-            self.follow_advice(result.output)
+            self.follow_advice(words, result.output)
+        elif result is not None and "done" in result.output:
+            self.check_outputs_have_returned(words)
+            if self.random.random() < 0.4:
+                self.fail_and_go_back(words)
         self.check()
         self.check_nothing_is_lost()
 
-    def follow_advice(self, refusal):
-        assert "--prune" not in refusal
+    def follow_advice(self, words, refusal):
+        assert "--prune" in words or "--prune" not in refusal
         commands = [shlex.split(line)[1:] for line in refusal.splitlines() if line.startswith("      video-features")]
         words = self.random.choice(commands)
         result = self.run(words)
@@ -158,10 +237,12 @@ class Project:
 
 def check_sequence(seed, num_steps=8):
     """Run one sequence in the current folder, which must be empty."""
-    project = Project(seed)
-    for step in range(num_steps):
-        project.step()
-        assert not project.problems, f"seed {seed}, step {step}: {project.problems[0]}"
+    Path("project").mkdir()
+    with chdir("project"):
+        project = Project(seed)
+        for step in range(num_steps):
+            project.step()
+            assert not project.problems, f"seed {seed}, step {step}: {project.problems[0]}"
 
 
 if __name__ == "__main__":

@@ -158,12 +158,12 @@ def split_into_shots(video: StoredVideo) -> Iterator[StoredVideo]:
         yield StoredVideo(video.output, slice(row, row + 1), times, np.array([row]), float(np.ptp(times)), is_shot=True)
 
 
-def compute_blank_embeddings(provenance: Provenance, key: str) -> Vectors:
+def compute_blank_embeddings(provenance: Provenance, key: str, output: SavedOutput | None = None) -> Vectors:
     """Embed solid colors or silence with the model that computed the features, as unit vectors (n, D).
 
     Raises VideoFeaturesError if the model cannot be loaded or yields no embedding.
     """
-    restored = drop_timing_settings(provenance.feature, restore_model_settings(provenance))
+    restored = drop_timing_settings(provenance.feature, restore_model_settings(provenance, output))
     settings = {name: value for name, value in restored.items() if name not in RUN_SPECIFIC_SETTINGS}
     extractor = load_extractor(build_extractor(provenance.feature, {**settings, "batch_size": 1}))
     if extractor.audio:

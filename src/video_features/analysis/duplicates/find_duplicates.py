@@ -209,7 +209,7 @@ def _get_blank_embeddings(feature_set: FeatureSet, key: str, warnings: list[str]
     if with_flat:
         return no_blanks
     try:
-        return compute_blank_embeddings(feature_set.provenance, key)
+        return compute_blank_embeddings(feature_set.provenance, key, feature_set.videos[0])
     except VideoFeaturesError as error:
         warnings.append(
             Message("blank frames and silence are compared too; recognizing them needs the model: {}", error)

@@ -42,6 +42,7 @@ class MetricContext:
     standard: Standard | None
     texts: Mapping[SavedOutput, str]  # the prompt or caption of each video
     ddof: int | None
+    example: SavedOutput | None = None  # shows where the model's checkpoint is now
     reference: VideoGroups = field(default_factory=list)
     reference_videos: Sequence[SavedOutput] = ()
     generated: VideoGroups = field(default_factory=list)

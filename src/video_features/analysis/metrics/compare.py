@@ -120,7 +120,8 @@ def compare(
     # The published metric, such as FVD, whose embeddings the sets resemble.
     standard = match_common_standard(metadata, forced_mismatches)
     video_texts = {} if texts is None else _load_video_texts(texts, sets)
-    context = MetricContext(provenance, fake.metadata.key, standard, video_texts, ddof)
+    example = next((output for one in sets for output in one.videos), None)
+    context = MetricContext(provenance, fake.metadata.key, standard, video_texts, ddof, example)
     scorers = [cls(context) for cls in metric_classes]
     # Only some metrics need a random sample of the embeddings.
     sample_size = 0

@@ -69,7 +69,7 @@ def _load_classifier_head(context: MetricContext) -> Callable[[Matrix], Matrix]:
     )
     if provenance.settings.get("normalize"):  # the head needs unnormalized embeddings
         raise unsupported
-    settings = restore_model_settings(provenance)
+    settings = restore_model_settings(provenance, context.example)
     try:
         extractor = build_extractor(provenance.feature, settings, predict=True)
     except SettingsError as error:

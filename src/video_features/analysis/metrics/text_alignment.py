@@ -49,7 +49,7 @@ class ClapScore(PerVideoMetric):
             )
         if not provenance.weights:
             raise SettingsError(f"{self.name}: the outputs have no metadata that names their model; extract them again")
-        encode = TextEmbedder(build_extractor(provenance.feature, restore_model_settings(provenance)))
+        encode = TextEmbedder(build_extractor(provenance.feature, restore_model_settings(provenance, context.example)))
         batches = [encode(texts[start : start + TEXT_BATCH_SIZE]) for start in range(0, len(texts), TEXT_BATCH_SIZE)]
         self._embeddings = dict(zip(texts, l2_normalize(np.concatenate(batches, dtype=np.float64)), strict=True))
 

@@ -33,6 +33,7 @@ from ...storage import open_storage
 from ...storage.paths.locations import Location, absolute_path, parse_location
 from ...weights import Weights
 from ...weights.resolve import resolve_weights
+from ..saved_model import locate_checkpoint
 
 if TYPE_CHECKING:
     from ...extraction import ExtractorCore
@@ -97,14 +98,17 @@ class QueryModel:
         """Return an extraction's local checkpoint if it is unchanged. It may have replaced the declared checkpoint."""
         saved = output.metadata.provenance
         weights = saved.weights.get(saved.feature)
-        if weights is None or not weights.file.endswith(weights.source) or self._may_hold_code(weights.file, output):
+        if weights is None or not weights.file.endswith(weights.source):
+            return None
+        file = locate_checkpoint(weights.file, output)
+        if self._may_hold_code(file, output):
             return None
         try:
-            local = resolve_weights(Weights(path=Path(weights.file)), model=saved.feature, allows_folder=True)
+            local = resolve_weights(Weights(path=Path(file)), model=saved.feature, allows_folder=True)
         except WeightsError as error:
             log.debug("Using the checkpoint that %s declares: %s", saved.feature, error)
             return None
-        return weights.file if local.sha256 == weights.sha256 else None
+        return file if local.sha256 == weights.sha256 else None
 
     def _may_hold_code(self, checkpoint: str, output: SavedOutput) -> bool:
         """Return whether a local checkpoint has Python files, or came with the folder: a model may unpickle it."""

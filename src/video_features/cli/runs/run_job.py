@@ -277,6 +277,8 @@ def report_dry_run(request: Request) -> int:
     removals, changes["missing"], changes["pruned"] = dry_run.find_gone_videos()
     if dry_run.num_set_aside:
         click.echo(f"would set aside {pluralize(dry_run.num_set_aside, 'output')} with other values")
+    if dry_run.num_taken_back:
+        click.echo(f"would take back {pluralize(dry_run.num_taken_back, 'output')} with these settings")
     for removal in removals:
         click.echo(f"would remove {removal}")
     if dry_run.has_outputs:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 import posixpath
 import re
 import struct
@@ -121,8 +120,7 @@ class ShardedDataset:
         self._cached_listing: set[str] | None = None
         self.shards = ShardFiles(storage, folder, format)
         self.format = format
-        path = storage.local_path(folder)
-        self.local_folder = None if path is None else os.path.realpath(path)
+        self.local_folder = storage.resolve_output_folder(folder)
         self._problems: dict[str, dict[str, str]] = {}  # {verified shard: {video: error message}}
         self.unpacked_folder = posixpath.join(folder, UNPACKED_FOLDER, format.name.removeprefix("save_"))
 

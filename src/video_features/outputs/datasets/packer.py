@@ -130,6 +130,22 @@ class Packer:
             location = display_location(self._storage.location(remaining[0]))
             raise WriteError(f"{location}: cannot be removed; check its permissions, and close programs that read it")
 
+    def add_from(self, source: ShardedDataset, videos: Iterable[ShardVideo]) -> None:
+        """Copy videos from another dataset, with their IDs and metadata. A damaged video is left out."""
+
+        def add(video: ShardVideo) -> None:
+            entry = video.entry
+            try:
+                arrays = entry.to_video_arrays(source.load(video, verify=True))
+            except DamagedError as error:
+                log.warning("%s", error)
+                return
+            with self._storage.atomic_write(self._dataset.get_unpacked_path(entry.name, self._feature)) as path:
+                UNPACKED_FORMAT.write(path, ShardIndex([entry]).as_text(), [arrays])
+
+        list(self._storage.map(add, videos))
+        self.pack(everything=True)
+
     def _find_unchanged(self, entries: Collection[ShardEntry]) -> list[ShardVideo]:
         """Return the videos of these entries, except for videos that have been rewritten or removed since."""
         ids = {entry.id for entry in entries}
@@ -332,7 +348,7 @@ class Packer:
 
     def _commit(self, without: str = "") -> None:
         """Update the dataset's manifest to list all shards except `without`. Call this before removing a shard."""
-        if self._dataset.format.commit is None:  # the format has no manifest
+        if self._dataset.format.commit is None or self._storage.suffix:  # shards that were set aside have none either
             return
         files = [self._storage.location(file) for file in self._shards.get_current() if file != without]
         if without or files:

@@ -108,7 +108,7 @@ class SavedOutput(ABC):
 
     @property
     def local_folder(self) -> str | None:
-        """The real path of the output's folder, against which the video's relative path is resolved. None if remote."""
+        """The real path against which the video's relative path is resolved, also if set aside. None if remote."""
         return None
 
     @cached_property

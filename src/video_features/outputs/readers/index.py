@@ -52,7 +52,7 @@ def open_index(folder: str | PathLike[str], *, strict: bool = False) -> OutputIn
     """List the videos and features in an output folder, as every command sees them. No arrays are read.
 
     Logs a warning if the folder has no outputs, or if outputs are left out because they are broken links, unreadable,
-    damaged or without their JSON files.
+    damaged or without their JSON files. Another warning names videos that have failed or are not extracted yet.
 
     Examples:
         ```python
@@ -71,6 +71,13 @@ def open_index(folder: str | PathLike[str], *, strict: bool = False) -> OutputIn
     Raises:
         OutputError: The folder does not exist or cannot be read or, with `strict`, a part of it cannot.
     """
+    index = open_any_folder(folder, strict=strict)
+    index.warn_about_unfinished()
+    return index
+
+
+def open_any_folder(folder: str | PathLike[str], *, strict: bool = False) -> OutputIndex:
+    """Like `open_index`, for a command that accepts an empty folder, and reports unfinished videos by itself."""
     omissions = Omissions()
     index = _list_folder(folder, omissions)
     if strict:

@@ -25,7 +25,7 @@ from ...storage.paths.locations import EMPTY_PATH_MESSAGE, Location, display_loc
 from ..comparison.differences import get_kind
 from ..comparison.one_kind import Mixture, find_kind
 from .base import SavedOutput
-from .index import NO_OUTPUTS_HINT, OutputIndex, open_index, prefer_entire_videos, warn_if_changed
+from .index import NO_OUTPUTS_HINT, OutputIndex, open_any_folder, prefer_entire_videos, warn_if_changed
 from .layouts.discovery import (
     is_folder,
     is_output_file_in,
@@ -314,7 +314,7 @@ def iter_features(
 
 
 def _iter_lazy_features(folder: Location, feature: str | None, to: str) -> Iterator[Features]:
-    index = open_index(folder)
+    index = open_any_folder(folder)
     index.warn_about_changed()
     listed = index.listing.outputs
     wanted = [position for position, output in enumerate(listed) if output.matches(feature)]

@@ -161,7 +161,7 @@ def prepare_run(request: Request, *, checks_paths: bool = False) -> PreparedRun:
             run_log = RunLog(sink.root)
 
         inputs = RunVideos(request, folders, context, run_log)
-        guard = None if known_videos is None else inputs.create_guard(decider)
+        guard = None if known_videos is None else inputs.create_guard(decider, recipe)
         if guard is not None:
             guard.check()
         prepared = PreparedRun(

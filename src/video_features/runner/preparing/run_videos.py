@@ -27,6 +27,7 @@ from ...models.loading import check_segment_tables, get_label_files, has_several
 from ...outputs.run_log import RunLog
 from ...results import Outcome
 from ...settings import RunSettings
+from ...settings.recipes import Recipe
 from ...storage.paths.locations import Location, parse_location
 from ...storage.paths.member_paths import get_holding_file
 from ..prune import check_can_prune, check_folders_have_videos
@@ -81,12 +82,11 @@ class RunVideos:
     def iter_tasks(self, *, warns: bool = True) -> Iterator[Task | ArchiveTasks]:
         return iter_named_tasks(self.videos, self._request, self.folders, self._context.known, warns=warns)
 
-    def create_guard(self, decider: UpdateDecider) -> FolderGuard:
+    def create_guard(self, decider: UpdateDecider, recipe: Recipe | None) -> FolderGuard:
         if isinstance(self.videos, list):
-            return FolderGuard(
-                decider, create_run_inputs(self.videos, self._request, self.folders, self._context.known)
-            )
-        return FolderGuard(decider, None, self._read_ahead)
+            inputs = create_run_inputs(self.videos, self._request, self.folders, self._context.known)
+            return FolderGuard(decider, inputs, recipe=recipe)
+        return FolderGuard(decider, None, self._read_ahead, recipe)
 
     def _read_ahead(self) -> RunInputs:
         """Read a streamed list to its end. The run still gets all of its videos."""

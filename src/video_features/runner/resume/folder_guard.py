@@ -1,8 +1,9 @@
 """`FolderGuard`: keeps one kind of value in each model's folder, at every moment of a run.
 
 before the run        compare all outputs with the run, and refuse if any differ
-with `overwrite`      set those outputs aside instead. From then on, it is an ordinary run
+with `overwrite`      set those outputs aside instead, after their values have left the recipes' files
 before any write      write the `KindMarker`, so that a job with another kind stops, and compare again
+then                  take back the old outputs that match the run. From then on, it is an ordinary run
 after each video      delete the old output that it has superseded
 """
 
@@ -15,11 +16,12 @@ from functools import cached_property
 from itertools import product
 
 from ..._utils.logs import log_and_ignore
-from ...errors import OutputError, escape_unprintable, pluralize
+from ...errors import FolderConflictError, OutputError, escape_unprintable, pluralize
 from ...extraction import ExtractorCore
 from ...extraction.stream import list_outputs
 from ...inputs.tasks import ArchiveTasks
 from ...messages import Message
+from ...outputs.comparison.comparer import Conflict
 from ...outputs.comparison.policies import ADD_TO_FOLDER
 from ...outputs.datasets.dataset_sink import DatasetSink
 from ...outputs.file_sink import FileSink
@@ -30,18 +32,22 @@ from ...outputs.readers.layouts.reference_outputs import NATIVE_ONLY_KEYS
 from ...outputs.set_aside import (
     Leftovers,
     ReplacedOutputs,
+    has_values,
     list_leftovers,
     list_replaced_folders,
     lock_model_folder,
     select_arrays,
+    select_returnable,
     set_aside,
 )
 from ...outputs.source_metadata import SourceMetadata
 from ...results import Outcome
+from ...settings.recipes import Recipe
 from ...settings.shared import Effect
 from ...storage.paths.locations import display_location, is_remote
+from ..recipe_withdrawal import withdraw_from_recipes
 from .folder_refusal import explain_refusal
-from .folder_survey import DifferingOutput, FolderSurvey, ModelFolder, has_values
+from .folder_survey import DifferingOutput, FolderSurvey, ModelFolder, describe_reencoding
 from .missing_namesakes import iter_missing_namesakes
 from .run_inputs import RunInputs
 from .settings_check import SettingsCheck
@@ -66,16 +72,29 @@ class _Findings:
         return any(has_values(one.output) for one in self.differing) or any(self.leftovers.values())
 
 
+def _add_reencoding(differing: DifferingOutput) -> DifferingOutput:
+    """Name both reasons of an output at once, so that a refusal does not lead to another."""
+    setting = differing.model.reencoding_setting
+    assert setting is not None and not isinstance(differing.reason, Conflict)
+    reason = Message("{}; also, {}", differing.reason.cause, describe_reencoding(setting), hints=differing.reason.hints)
+    return differing._replace(reason=reason)
+
+
 class FolderGuard:
     """Compares a run with all saved outputs of its models, in every format.
 
     Args:
         inputs: None if the list of videos is streamed.
         read_ahead: Reads a streamed list to its end. It is called only if `overwrite` may have outputs to set aside.
+        recipe: The recipe whose files the run writes.
     """
 
     def __init__(
-        self, decider: UpdateDecider, inputs: RunInputs | None, read_ahead: Callable[[], RunInputs] | None = None
+        self,
+        decider: UpdateDecider,
+        inputs: RunInputs | None,
+        read_ahead: Callable[[], RunInputs] | None = None,
+        recipe: Recipe | None = None,
     ) -> None:
         context = decider.context
         assert context.known is not None and context.sink.storage is not None
@@ -86,6 +105,9 @@ class FolderGuard:
         self._run = context.run
         self._inputs = inputs
         self._read_ahead = read_ahead
+        self._recipe = recipe
+        self._has_saved = False
+        self._has_taken_back = False
         self._seen_markers: dict[KindMarker, bytes | None] | None = None  # as they were when the folder was compared
         self._pending: _Findings | None = None  # what `overwrite` sets aside
         self._has_entered = False
@@ -124,10 +146,73 @@ class FolderGuard:
         """Return the outputs that `overwrite` will set aside."""
         return [] if self._pending is None else [one.output for one in self._pending.differing]
 
+    def list_returning(self) -> list[tuple[str, SavedOutput]]:
+        """Return the old outputs that `start` will take back, each with the name of its extractor."""
+        returning = []
+        leaving = {(output.name, output.entry.details) for output in self.list_pending()}
+        for extractor in self._context.extractors:
+            matching = [output for outputs in self._find_matching(extractor).values() for output in outputs]
+            if matching:
+                listed = self._list_model_folder(extractor)
+                staying = (output for output in listed if (output.name, output.entry.details) not in leaving)
+                returning += ((extractor.name, output) for output in select_returnable(matching, staying))
+        return returning
+
     def start(self) -> None:
-        """Set the differing outputs aside, if there are any. Call this before the first decision about a video."""
-        if self._pending is not None:
+        """Set the differing outputs aside, and take the matching ones back. Call this before the first decision."""
+        for name, folders in self._replaced.items():
+            for replaced in reversed(folders):
+                replaced.add_missing_suffixes()
+                for output in replaced.outputs:  # a new output records where its video was before
+                    if output.entry.names_video:
+                        self._decider.set_aside.setdefault((name, output.name), output.entry)
+        is_taking_back = bool(self.list_returning())
+        if self._pending is None and not is_taking_back:
+            return
+        try:
             self.enter()
+        except FolderConflictError:
+            if self._pending is None and self._only_skips():
+                return
+            raise
+        if is_taking_back:
+            self._take_back()
+
+    def _find_matching(self, extractor: ExtractorCore) -> dict[ReplacedOutputs, list[SavedOutput]]:
+        """Return the old outputs that have the run's values, the latest first."""
+        matching = {}
+        for replaced in reversed(self._replaced[extractor.name]):
+            if not replaced.outputs:
+                continue
+            survey = FolderSurvey(self._decider, self._get_inputs() if self._run.overwrite else self._inputs)
+            outputs = survey.find_matching(self._create_model(extractor, replaced.outputs))
+            reencoded = {one.output for one in survey.find_reencoded(self._create_model(extractor, outputs))}
+            if reencoded and any(output.entry.names_video for output in self._list_model_folder(extractor)):
+                outputs = [output for output in outputs if output not in reencoded]
+            if outputs:
+                matching[replaced] = outputs
+        return matching
+
+    def _take_back(self) -> None:
+        self._replaced_markers = {}  # the folder has this kind now, whatever becomes of the run
+        for extractor in self._context.extractors:
+            marker = self._context.markers[extractor.name]
+            for replaced, outputs in self._find_matching(extractor).items():
+                with lock_model_folder(self._storage, marker.model_folder, self._run.claim_seconds):
+                    if marker.is_taken(self._storage):
+                        raise marker.explain_taken(self._storage)
+                    count = replaced.take_back(outputs)
+                if count:
+                    folder = escape_unprintable(display_location(replaced.location))
+                    log.info("Took back %s from %s", pluralize(count, "output"), folder)
+            if isinstance(self._context.sink, DatasetSink):
+                self._context.sink.get_dataset(self._context.provenance[extractor.name]).refresh()
+        self._known.refresh()
+        self._has_taken_back = True
+
+    def _list_model_folder(self, extractor: ExtractorCore) -> list[SavedOutput]:
+        folder = self._context.markers[extractor.name].model_folder
+        return list_subfolder_outputs(self._storage.root, folder, with_unfinished=True)
 
     def enter(self) -> None:
         """Make the models' folders this run's. Call this before writing values. Raises OutputError."""
@@ -176,7 +261,11 @@ class FolderGuard:
 
     def _set_aside(self, model: ModelFolder, outputs: Sequence[SavedOutput], leftovers: Leftovers) -> None:
         marker, sink = self._context.markers[model.extractor.name], self._context.sink
-        with lock_model_folder(self._storage, marker.model_folder, self._run.claim_seconds):
+        names = {*(output.name for output in outputs), *leftovers}
+        with (
+            withdraw_from_recipes({marker.model_folder: names}, self._run, self._recipe),
+            lock_model_folder(self._storage, marker.model_folder, self._run.claim_seconds),
+        ):
             if marker.read(self._storage) == marker.kind:  # another job of this kind may be writing these files
                 leftovers = {}
             folder = set_aside(self._storage, marker.model_folder, outputs, leftovers)
@@ -186,7 +275,7 @@ class FolderGuard:
         vars(self).pop("_replaced", None)
         count = pluralize(len(outputs) + len(leftovers), "old output")
         log.info(
-            "Moved %s to %s, until their videos have new ones",
+            "Moved %s to %s, until their videos have new ones or their settings return",
             count,
             escape_unprintable(display_location(self._storage.location(folder))),
         )
@@ -209,6 +298,9 @@ class FolderGuard:
         try:
             models = [self._list_model(extractor, survey, is_first=is_first) for extractor in self._context.extractors]
             differing = survey.find_differing(models)
+            reencoded = {one.output: one for model in models for one in survey.find_reencoded(model)}
+            differing = [_add_reencoding(one) if reencoded.pop(one.output, None) else one for one in differing]
+            differing += reencoded.values()
             if self._run.overwrite:
                 differing += self._find_missing_namesakes(models, {one.output for one in differing})
         finally:
@@ -238,14 +330,12 @@ class FolderGuard:
         return ModelFolder(extractor, settings, outputs)
 
     def _list_model(self, extractor: ExtractorCore, survey: FolderSurvey, *, is_first: bool) -> ModelFolder:
-        marker = self._context.markers[extractor.name]
         # A run lists the folder anyway for a new local video, which may be a renamed one.
         if is_first and self._has_local_videos:
             model = self._create_model(extractor, self._known.list_outputs().listing.outputs)
             if self._is_checked_and_settled(model, survey):
                 return model
-        outputs = list_subfolder_outputs(self._storage.root, marker.model_folder, with_unfinished=True)
-        return self._create_model(extractor, outputs)
+        return self._create_model(extractor, self._list_model_folder(extractor))
 
     def _is_checked_and_settled(self, model: ModelFolder, survey: FolderSurvey) -> bool:
         """Return whether a cached or partial listing suffices, although it may lack the reference tool's arrays.
@@ -266,7 +356,7 @@ class FolderGuard:
         has_other_outputs = any(one.model is model for one in differing)
         if kind == marker.kind or (kind is None and not has_other_outputs):
             return {}
-        outputs = list_subfolder_outputs(self._storage.root, marker.model_folder, with_unfinished=True)
+        outputs = self._list_model_folder(model.extractor)
         leftovers = list_leftovers(self._storage, marker.model_folder, model.provenance.feature, outputs)
         if marker.read(self._storage) == marker.kind:  # another job of this kind has begun to write
             return {}
@@ -335,6 +425,7 @@ class FolderGuard:
         """Delete the old outputs of a video that is finished."""
         if outcome.status not in ("done", "skipped") or outcome.features is None:
             return
+        self._has_saved = self._has_saved or outcome.status == "done"
         for replaced in self._replaced[outcome.extractor_name]:
             source = outcome.features.record["source"]
             if "size_bytes" in source:  # unlike arrays without metadata
@@ -343,6 +434,12 @@ class FolderGuard:
     def finish(self) -> None:
         for replaced in self._iter_replaced():
             replaced.finish(self._run.claim_seconds)
+
+    def report_way_back(self) -> None:
+        """Say how to undo a run that has set outputs aside, and has ended without saving any."""
+        if self._own_folders and not self._has_saved and not self._has_taken_back:
+            hint = "to restore the folder, run the previous command again"
+            log.warning(Message("this run has saved nothing, and the old outputs are only set aside", hints=[hint]))
 
     def report_kept(self, *, is_alone: bool) -> None:
         """Name the folders in which old outputs remain. Other jobs may still supersede them, unless `is_alone`."""
@@ -353,7 +450,7 @@ class FolderGuard:
                     "{} keeps {} whose video has no new one",
                     escape_unprintable(display_location(replaced.location)),
                     pluralize(count, "old output"),
-                    hints=["`load_features` opens that folder"],
+                    hints=["`load_features` opens that folder, and a run with the old settings takes its outputs back"],
                 )
                 log.log(logging.WARNING if self._run.overwrite and is_alone else logging.INFO, message)
 

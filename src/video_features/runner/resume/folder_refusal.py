@@ -17,6 +17,7 @@ from ...outputs.comparison.explain import CONFLICT_HINTS, OTHER_FOLDER_HINT, OVE
 from ...outputs.comparison.one_kind import Mixture
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.videos.expected_videos import has_scanned
+from ...outputs.readers.videos.saved_videos import locate_video
 from ...outputs.run_log import RunLog
 from ...outputs.set_aside import Leftovers
 from ...settings import RunSettings
@@ -121,13 +122,14 @@ def _find_way_to_overwrite(root: Location, outside: Sequence[SavedOutput]) -> Wa
         one.is_local and not one.segment and one.default_name != "" for one in sources
     ):
         return Way(ALL_VIDEOS_HINT)  # they came from a table, or are unknown
+    videos = [Video(locate_video(one.metadata.source, one.local_folder, in_full=False).path) for one in outside]
     with log_and_ignore(OutputError, log, "No earlier run is logged"):
-        for run in RunLog(root).list_runs():
-            if all(has_scanned(run, Video(source.path)) for source in sources):
+        for run in (logged.relocated for logged in RunLog(root).list_runs()):
+            if all(has_scanned(run, video) for video in videos):
                 recursive = [Setting("recursive", True)] if run.settings.recursive else []
                 return Way(ALL_VIDEOS_HINT, (overwrite, *recursive), inputs=tuple(map(str, run.folders)))
     if len(outside) <= MAX_ADDED_INPUTS and all(output.name == Path(output.source).stem for output in outside):
-        return Way(ALL_VIDEOS_HINT, (overwrite,), inputs=tuple(dict.fromkeys(source.path for source in sources)))
+        return Way(ALL_VIDEOS_HINT, (overwrite,), inputs=tuple(dict.fromkeys(video.path for video in videos)))
     return Way(ALL_VIDEOS_HINT)
 
 
@@ -155,6 +157,8 @@ def _find_way_to_resume(
         options = model.settings.find_resume_options(model.saved_kind, keeps_decoding=is_decoded_alike(model, inputs))
         if options is None:
             return None
+        if model.reencoding_setting is not None and (options.to_set or options.to_remove):
+            options.to_set.append(Setting("assume_unchanged", True))
         all_options.append(options)
     return find_way_to_resume(all_options, unchanged)
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from ..._utils.logs import log_and_ignore
 from ...errors import VideoFeaturesError, pluralize
 from ...extraction import ExtractorCore
-from ...messages import AnyHint, Message, to_message
+from ...messages import AnyHint, Hint, Message, Setting, either, to_message
 from ...outputs.comparison.comparer import Comparer, Conflict
 from ...outputs.comparison.differences import diff
 from ...outputs.comparison.explain import CONFLICT_HINTS
@@ -24,10 +24,11 @@ from ...outputs.provenance import Provenance
 from ...outputs.readers.base import CatalogedFeatures, SavedOutput
 from ...outputs.readers.layouts.dataset_outputs import DatasetOutput
 from ...outputs.readers.layouts.reference_outputs import ReferenceOutput
-from ...outputs.readers.layouts.sidecar_outputs import SidecarOutput
+from ...outputs.set_aside import has_values
 from ...settings.reference_config import IGNORE_CLONE_HINT, MODEL_DEFAULTS
 from ..corrections import SharedSource
 from .bare_arrays import describe_other_inputs, find_foreign_setting, find_mismatch, infer_reference_provenance
+from .missing_namesakes import is_of_missing_namesake
 from .run_inputs import RunInputs, iter_saved_videos
 from .settings_check import SettingsCheck
 from .update_decision import UpdateDecider
@@ -39,6 +40,10 @@ NUM_COMPARED_ARRAYS = 3
 MIN_ANNOUNCED_OUTPUTS = 20  # checking fewer takes no noticeable time
 PROGRESS_SECONDS = 5
 MAX_QUICKLY_CHECKED = 100  # videos that are opened only to shorten a hint
+# With these settings, the reference tool re-encodes a video with a lossy codec, whereas a run only selects frames.
+REENCODING_SETTINGS = ("extraction_fps", "extraction_total")
+ACCEPTS_REENCODING = "accepts re-encoded arrays"  # a question in the `VerdictLog`
+ACCEPT_MIXTURE_HINT = Hint("accept the mixture with {assume_unchanged}", assume_unchanged=True)
 
 
 @dataclass(eq=False)
@@ -71,6 +76,11 @@ class ModelFolder:
         in_folder = (one for one in self.listed if isinstance(one, ReferenceOutput) and one.folder.name == folder)
         return [one for one in in_folder if one.feature == self.provenance.feature]  # not the user's `a_labels.npy`
 
+    @property
+    def reencoding_setting(self) -> str | None:
+        """The run's setting for which the reference tool has re-encoded the videos of `reference_arrays`, if any."""
+        return next(filter(self.provenance.settings.get, REENCODING_SETTINGS), None) if self.reference_arrays else None
+
     @cached_property
     def saved_kind(self) -> Provenance | Mixture | None:
         """The settings that give all outputs, or None if there are no outputs."""
@@ -90,11 +100,6 @@ class DifferingOutput(NamedTuple):
     model: ModelFolder
     output: SavedOutput
     reason: Conflict | Message
-
-
-def has_values(output: SavedOutput) -> bool:
-    """Return whether other programs would read an output: its main array exists, if only as a broken link."""
-    return not isinstance(output, SidecarOutput) or output.is_finished or bool(output.main_files)
 
 
 class FolderSurvey:
@@ -129,6 +134,41 @@ class FolderSurvey:
                     doubtful[output] = model
             differing += self._find_differing_arrays(model)
         return [*differing, *self._ask_videos(doubtful)]
+
+    def find_matching(self, model: ModelFolder) -> list[SavedOutput]:
+        """Return the outputs that the run would accept in its folder. `model` holds outputs that were set aside."""
+        strict = self._decider.settings_checks[model.extractor.name]
+        candidates = []
+        for output in model.with_metadata:
+            if _is_proven_conflict(model.settings, output):
+                continue
+            task = None if self._inputs is None else self._inputs.get_by_name(output.name)
+            if task is not None and _is_proven_conflict(strict, output):
+                continue
+            if task is None or not is_of_missing_namesake(output, task.source_metadata(None), task.fingerprint):
+                candidates.append(output)
+        if not self._run.overwrite:  # which recomputes all arrays without metadata
+            candidates += model.reference_arrays
+        differing = {one.output for one in self.find_differing([replace(model, listed=candidates)])}
+        return [output for output in candidates if output not in differing]
+
+    def find_reencoded(self, model: ModelFolder) -> list[DifferingOutput]:
+        """Return the reference tool's arrays if it has re-encoded their videos, unless the user has accepted that."""
+        setting = model.reencoding_setting
+        if setting is None:
+            return []
+        accepted = self._decider.verdicts.get_answers(ACCEPTS_REENCODING)
+        arrays = [output for output in model.reference_arrays if output.version not in accepted]
+        if self._run.assume_unchanged:
+            for output in arrays:
+                self._decider.verdicts.add(ACCEPTS_REENCODING, output.version, True)
+            return []
+        reason = Message(
+            "has no metadata; if it is from v-iashin/video_features, {}",
+            describe_reencoding(setting),
+            hints=[either(ACCEPT_MIXTURE_HINT, *CONFLICT_HINTS)],
+        )
+        return [DifferingOutput(model, output, reason) for output in arrays]
 
     def _choose_check(self, output: SavedOutput, model: ModelFolder) -> SettingsCheck:
         """Return the strict check for an input's own output, unless the decision about that video will apply it."""
@@ -225,6 +265,15 @@ class FolderSurvey:
         if model.settings.uses_clone:
             hints.append(IGNORE_CLONE_HINT)
         return Message("has no metadata, and does not match ({})", mismatches[0], hints=hints)
+
+
+def describe_reencoding(setting: str) -> Message:
+    return Message("its video was re-encoded for {}, which changes the values", Setting(setting))
+
+
+def _is_proven_conflict(check: SettingsCheck, output: SavedOutput) -> bool:
+    conflict = check.comparer.find_conflict(output.entry)
+    return conflict is not None and conflict.is_proven
 
 
 def is_decoded_alike(model: ModelFolder, inputs: RunInputs | None) -> bool:

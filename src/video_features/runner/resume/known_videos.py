@@ -151,6 +151,16 @@ class KnownVideos:
             self._index = self._open_index()
         return self._index
 
+    def refresh(self) -> None:
+        """Forget the listing, after outputs were moved into the folder. Call this before the run's first video."""
+        self._index = None
+        for known in (self._names, self._listed_samples):
+            known.clear()
+        for name in ("_all_sources", "_listed_keys"):
+            vars(self).pop(name, None)
+        for cached in (self._get_gone_sources, self._get_nearby_sources, self._get_sources_by_key):
+            cached.cache_clear()
+
     @property
     def is_listed(self) -> bool:
         """Whether `list_outputs` needs no further I/O."""

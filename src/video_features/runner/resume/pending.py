@@ -80,7 +80,7 @@ def iter_expected_tasks(videos: Sequence[ExpectedVideo], index: OutputIndex) -> 
             yield task
     # The remaining videos get the output names that their run would choose.
     for group in unnamed_by_run.values():
-        run = group[0].run
+        run = group[0].run.relocated
         names = OutputNames(KnownVideos(run.settings, index=index), run.settings, run.folders, run.videos or ())
         yield from iter_tasks((expected.video for expected in group), run.settings, names.choose_name, run.folders)
 

@@ -17,6 +17,7 @@ from ...outputs.kind_marker import create_markers
 from ...outputs.provenance import OutputMetadata, WeightsMetadata
 from ...outputs.readers.base import PREDICTIONS, PREVIEW, SavedOutput
 from ...outputs.readers.index import OutputIndex
+from ...outputs.set_aside import list_replaced_folders
 from ...outputs.sink_factory import DEFAULT_FORMAT, create_sink
 from ...outputs.source_metadata import SourceMetadata
 from ...results import Features
@@ -35,7 +36,7 @@ class PredictedFolder:
     """The listing of a run's output folder, to which decisions are applied in memory.
 
     Attributes:
-        has_outputs: Whether the real folder has any outputs.
+        has_outputs: Whether the real folder has any outputs, if only ones that were set aside.
         decider: Makes the same decisions as the real run. Weights that are not downloaded yet are assumed to match the
             weights of the saved outputs.
     """
@@ -62,6 +63,8 @@ class PredictedFolder:
             if output.stored_metadata is not None:
                 self._saved_weights.setdefault(output.model_label, output.stored_metadata.provenance.weights)
         self.has_outputs = bool(self._by_name)
+        if has_folder and run.output_path is not None and not self.has_outputs:
+            self.has_outputs = bool(list_replaced_folders(open_storage(run.output_path)))
         sink = create_sink(run, cache_listings=True) if self.has_outputs else NullSink()
         known_videos = KnownVideos(run, model_folders, self.open_index(), sidecar_error) if has_folder else None
         # Record in each user-defined model which earlier versions of its code count as the same model.

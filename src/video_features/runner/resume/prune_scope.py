@@ -19,7 +19,7 @@ from ...media.file_kinds import IMAGE_SUFFIXES
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.name_origins import get_relative_location
 from ...outputs.readers.videos.relation import get_fingerprint, relate
-from ...outputs.readers.videos.saved_videos import SavedSource, split_path
+from ...outputs.readers.videos.saved_videos import SavedSource, SavedVideo, split_path
 from ...outputs.source_metadata import SourceMetadata
 from ...settings import RunSettings
 from ...storage.paths.locations import Location, is_system_file
@@ -56,10 +56,16 @@ def has_left_its_folder(source: SavedSource) -> bool:
 
 
 class PruneScope:
-    """Limits pruning to videos that were in the run's input folders, or in a former location of these folders."""
+    """Limits pruning to videos that were in the run's input folders, or in a former location of these folders.
 
-    def __init__(self, index: OutputIndex, folders: Sequence[Location], run: RunSettings) -> None:
-        self._videos = index.videos
+    Args:
+        other_videos: Videos of the same project outside `index`, which also show where the folders were before.
+    """
+
+    def __init__(
+        self, index: OutputIndex, folders: Sequence[Location], run: RunSettings, other_videos: Sequence[SavedVideo] = ()
+    ) -> None:
+        self._videos = [*index.videos, *other_videos]
         self._run = run
         self._roots = [Path(os.path.realpath(folder)) for folder in folders]
         self._get_former_roots = cache(self._find_former_roots)

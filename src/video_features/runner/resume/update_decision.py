@@ -216,6 +216,7 @@ class UpdateDecider:
         self.unchanged = UnchangedOutputs(context, self.settings_checks, self.defects)
         # The outputs that `overwrite` has moved away, by extractor name and output name.
         self.set_aside: dict[tuple[str, str], CatalogEntry] = {}
+        self.returning = set[tuple[str, str]]()  # likewise, the outputs that a dry run would take back
 
     @property
     def reuses_copies(self) -> bool:
@@ -256,6 +257,8 @@ class UpdateDecider:
                 cells=add_file_cells(task.video.columns, task.fingerprint.identity),
                 has_id=task.video.id is not None and not task.video.is_in_memory,
             ).decide()
+            if (extractor.name, task.name) in self.returning:
+                actions[extractor.name] = Action(Verb.SKIP, "its old output would be taken back")
             old = self.set_aside.get((extractor.name, task.name))
             if old is not None and actions[extractor.name].reason == NO_OUTPUTS:
                 actions[extractor.name] = self._continue_set_aside(actions[extractor.name], old, task, source)

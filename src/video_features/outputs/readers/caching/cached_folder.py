@@ -125,6 +125,11 @@ class CachedFolder:
         return None if path is None else os.path.realpath(path)
 
     @cached_property
+    def output_folder(self) -> str | None:
+        """See `Storage.resolve_output_folder`."""
+        return self.storage.resolve_output_folder(self.name)
+
+    @cached_property
     def _remote_stats(self) -> dict[str, FileStat]:
         return self.storage.stat_files(self.name, recursive=False)
 
@@ -138,7 +143,7 @@ class CachedFolder:
                 stat = self._remote_stats.get(self.path(name))
             return None if stat is None else f"{stat.size_bytes} {stat.version}"
         try:
-            status = os.stat(self.local_path + os.sep + name)  # noqa: PTH116  # a Path is slower
+            status = os.stat(self.local_path + os.sep + name + self.storage.suffix)  # noqa: PTH116  # a Path is slower
         except OSError:  # the caller then reads the file, which reports the cause
             return None
         if not trusts_new_file and is_racy(status):

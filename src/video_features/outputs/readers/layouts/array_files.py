@@ -211,4 +211,5 @@ def get_lazy_array(
     if path is not None:
         return path
     shape = shape or read_npy_header(io.BytesIO(storage.read(name, NPY_HEADER_BYTES)))[0]
-    return DeferredArray(shape, TemporaryDownload(str(storage.location(name)), size, check=check))
+    url = str(storage.location(storage.get_stored_name(name)))
+    return DeferredArray(shape, TemporaryDownload(url, size, check=check))

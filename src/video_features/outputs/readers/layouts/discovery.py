@@ -21,6 +21,7 @@ from ....storage.paths.locations import (
     relative_parent,
     split_location,
 )
+from ....storage.replaced_storage import REPLACED_SUFFIX
 from ...datasets.dataset import SHARD_NAME_PATTERN, UNPACKED_FOLDER
 from ...formats import DATASET_FORMAT_SUFFIXES, SIDECAR_SUFFIX, BundleFormat, find_dataset_format, list_array_formats
 from ...run_log import RUNS_FOLDER
@@ -154,6 +155,7 @@ def is_output_file_in(folder: Location, path: str) -> bool:
 def list_outputs_of_file(location: Location) -> Sequence[SavedOutput]:
     """Return the output that an array or a sidecar belongs to, or the outputs in a shard."""
     parent, name = split_location(location)
+    name = name.removesuffix(REPLACED_SUFFIX)
     if find_dataset_format(name) is not None and not _is_array_file(name):
         return list_shard_outputs(parent, name)
     folder = CachedFolder(open_storage(parent))
@@ -438,7 +440,7 @@ def is_folder(location: Location) -> bool:
         return S_ISDIR(status.st_mode)
     parent, name = split_location(location)
     is_bucket = str(parent).endswith("/")  # the parent of `s3://bucket` is `s3:/`
-    if not is_bucket and name in CachedFolder(open_storage(parent)).files:
+    if not is_bucket and name.removesuffix(REPLACED_SUFFIX) in CachedFolder(open_storage(parent)).files:
         return False
     folder = CachedFolder(open_storage(location))
     if not folder.files and not folder.list_subfolders():  # object storage has no empty folders

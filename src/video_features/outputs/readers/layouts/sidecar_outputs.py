@@ -95,7 +95,7 @@ class SidecarOutput(CatalogedOutput):
 
     @property
     def local_folder(self) -> str | None:
-        return self.folder.local_path
+        return self.folder.output_folder
 
     def load(self, *, verify: bool = False) -> Features:
         """Load the arrays that this output's sidecar file describes. `verify` also compares their checksums."""

@@ -70,14 +70,26 @@ class ExpectedVideo(NamedTuple):
 
 @dataclass
 class RunGroup:
-    """The runs that extracted one feature with the same settings into the same format and layout, latest first."""
+    """The runs that extracted one feature with the same settings into the same format and layout, latest first.
+
+    Attributes:
+        is_superseded: Whether the model has had a later run with other settings.
+    """
 
     provenance: Provenance
     run_log: RunLog
     runs: list[RunMetadata] = field(default_factory=list)
+    is_superseded: bool = False
+    # {video of a moved project: the video as the runs have logged it, latest first}
+    _logged_as: dict[Video, dict[Video, None]] = field(default_factory=dict)
 
     def get_latest_outcome(self, video: Video) -> LoggedOutcome | None:
-        return self.run_log.get_latest_outcome(self.provenance.feature, self.provenance.model_name, video, reread=False)
+        feature, model = self.provenance.feature, self.provenance.model_name
+        for logged in (video, *self._logged_as.get(video, ())):
+            outcome = self.run_log.get_latest_outcome(feature, model, logged, reread=False)
+            if outcome is not None:
+                return outcome
+        return None
 
     def iter_videos(
         self, index: VideoIndex, is_finished: Callable[[SavedOutput, RunMetadata], bool] | None = None
@@ -186,8 +198,17 @@ class RunGroup:
         Returns None if the video is already in `seen`, or if it has no outputs and is no longer a valid input.
         """
         saved_video = _find_saved_video(video, run, index)
+        moved = run.relocate(video)
+        # Only the outputs can tell a moved video from a namesake.
+        if moved is not video and (saved_video is None or saved_video.path == moved.path):
+            self._logged_as.setdefault(moved, {})[video] = None
+            video = moved
+            saved_video = saved_video or _find_saved_video(video, run.relocated, index)
         if saved_video is None:
-            return None if self._is_obsolete(video, run, index) else ExpectedVideo(video, run, None, [])
+            if video in seen or self._is_obsolete(video, run, index):
+                return None
+            seen.add(video)
+            return ExpectedVideo(video, run, None, [])
         if (saved_video, video.id) in seen:
             return None
         if any(source.replaced_copy for source in saved_video.sources) and self._is_continued_in_copy(video, run):
@@ -197,7 +218,8 @@ class RunGroup:
         if video.id is not None:
             outputs = [output for output in outputs if output.entry.stem == video.id]
         # The lookup may have led to a video at another path, which has no outputs for this input.
-        if not outputs and saved_video.path != video.path and self._is_obsolete(video, run, index):
+        is_elsewhere = saved_video.path != video.path or (saved_video.is_missing and self.is_superseded)
+        if not outputs and is_elsewhere and self._is_obsolete(video, run, index):
             return None
         return ExpectedVideo(video, run, saved_video, outputs)
 
@@ -257,13 +279,17 @@ class RunGroup:
             return index.has_videos_below(path) and not _is_finished(self.get_latest_outcome(video))
         if os.path.lexists(path) or source_exists(path):
             return False
-        is_from_folder_scan = any(relative_parent(folder, video.path) is not None for folder in run.folders)
+        if self.is_superseded:  # the file is gone, and so are the run's settings
+            return True
+        folders = (*run.folders, *run.relocated.folders)
+        is_from_folder_scan = any(relative_parent(folder, video.path) is not None for folder in folders)
         # The file is gone. Ignore it if only an older run's scan found it (`runs[0]` is the latest run).
         if is_from_folder_scan and run is not self.runs[0]:
             return True
         # Also ignore it if it was deleted after its extraction, or if a later run has scanned its folder.
         later_runs = takewhile(lambda other: other is not run, self.runs)
-        return _is_finished(self.get_latest_outcome(video)) or any(has_scanned(later, video) for later in later_runs)
+        is_rescanned = any(has_scanned(later.relocated, video) for later in later_runs)
+        return is_rescanned or _is_finished(self.get_latest_outcome(video))
 
     def _is_continued_in_copy(self, video: Video, run: RunMetadata) -> bool:
         """Return whether a later run had the input that corresponds to `video` in a copy of the project.
@@ -365,7 +391,8 @@ def list_run_groups(run_log: RunLog) -> list[RunGroup]:
             if id(provenance) not in group_by_id:
                 group = next((group for group in groups if _is_continued_by(group, provenance, run)), None)
                 if group is None:
-                    group = RunGroup(provenance, run_log)
+                    is_superseded = any(later.provenance.model_label == provenance.model_label for later in groups)
+                    group = RunGroup(provenance, run_log, is_superseded=is_superseded)
                     groups.append(group)
                 group_by_id[id(provenance)] = group
             group_by_id[id(provenance)].runs.append(run)

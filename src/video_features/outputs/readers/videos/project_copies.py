@@ -15,10 +15,11 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from functools import cache
 
+from ...relocation import may_exist
 from ..base import SavedOutput
 from .name_origins import get_relative_location
 from .output_listing import OutputListing
-from .saved_videos import may_exist, split_path
+from .saved_videos import split_path
 
 Roots = tuple[tuple[str, ...], tuple[str, ...]]  # the components of the copy's folder and of the original's
 

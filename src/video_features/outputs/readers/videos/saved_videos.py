@@ -18,8 +18,6 @@ from dataclasses import dataclass, field, replace
 from functools import cache, cached_property, partial
 from pathlib import Path
 
-from ....errors import is_access_error
-from ....media.sources.source_paths import stat_source
 from ....media.timeline.segments import Segment
 from ....settings.shared import Effect, get_effect
 from ....storage.file_versions import is_unchanged, is_unchanged_at
@@ -29,6 +27,7 @@ from ...comparison.differences import diff, get_kind
 from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import OWN_CODE_RUNTIME
+from ...relocation import find_moved_folders, may_exist
 from ...source_metadata import SourceMetadata
 from ..base import SavedOutput
 from .name_origins import (
@@ -163,30 +162,6 @@ class SavedSource:
         return self.relation.is_gone
 
 
-def _find_moved_folders(
-    folder: str, output_folder: str | None, is_folder: Callable[[str | Path], bool] = os.path.isdir
-) -> list[Path]:
-    """Guess where a missing video folder is now, assuming that it was moved together with the output folder.
-
-    For `/old/videos/day1` and outputs in `/new/index`, these are `/new/videos/day1`, `/new/day1` and so on.
-    """
-    if output_folder is None or is_folder(folder):
-        return []
-    parts = split_path(folder)
-    candidates = []
-    for parent in Path(output_folder).parents:
-        candidates.append(parent)
-        for start in range(len(parts)):
-            # Check the top folder first. Many video folders share it, so this answer is usually cached.
-            if is_folder(f"{parent}/{parts[start]}"):
-                moved = parent.joinpath(*parts[start:])
-                if is_folder(moved):
-                    candidates.append(moved)
-    if parts:
-        candidates.sort(key=lambda moved: moved.name != parts[-1])  # folders with the same name first
-    return candidates
-
-
 @dataclass
 class VideoLocation:
     """Where an output's video is now. Each answer is looked up on first use.
@@ -216,7 +191,7 @@ class VideoLocation:
         return self.metadata.path if self._is_unchanged(self.metadata.path) else next(self.iter_new_paths(), None)
 
     def iter_new_paths(
-        self, find_moved_folders: Callable[[str, str | None], list[Path]] = _find_moved_folders
+        self, list_moved_folders: Callable[[str, str | None], list[Path]] = find_moved_folders
     ) -> Iterator[str]:
         """Yield the files with the recorded content to which the video may have been moved or copied, best first."""
         if self.path != self.metadata.path and self.relation.has_same_content:
@@ -225,7 +200,7 @@ class VideoLocation:
             # The recorded path may be a copy of the video that was deleted since, while the original still exists.
             yield from filter(self._is_unchanged, reversed(self.metadata.former_paths or ()))
             folder, _, name = self.metadata.path.replace("\\", "/").rpartition("/")
-            moved_folders = find_moved_folders(folder, self.output_folder)
+            moved_folders = list_moved_folders(folder, self.output_folder)
             yield from filter(self._is_unchanged, (str(moved / name) for moved in moved_folders))
 
     def _is_unchanged(self, path: str) -> bool:
@@ -359,7 +334,7 @@ class _SourceLocator:
         self._saved_paths = {source.metadata.path for source in self._sources}
         self._fingerprints = fingerprints
         # A cached method would form a reference cycle, which keeps shards open until the next garbage collection.
-        self._list_moved_folders = cache(partial(_find_moved_folders, is_folder=cache(os.path.isdir)))
+        self._list_moved_folders = cache(partial(find_moved_folders, is_folder=cache(os.path.isdir)))
 
     def locate_all(self) -> None:
         for source in self._sources:
@@ -476,15 +451,6 @@ def _follow_respelling(source: SavedSource, stored_path: str, others: list[Saved
     for successor in successors:
         former_paths = dict.fromkeys([*(successor.metadata.former_paths or ()), source.path])
         successor.metadata = replace(successor.metadata, former_paths=list(former_paths))
-
-
-def may_exist(path: str) -> bool:
-    """Return whether a path exists. If a permission or network error prevents the check, assume that it does."""
-    try:
-        stat_source(path)
-    except (OSError, ValueError) as error:
-        return is_access_error(error)
-    return True
 
 
 def _merge_sources(sources: Sequence[SavedSource]) -> list[SavedVideo]:
