@@ -43,7 +43,7 @@ from .outputs.readers.layouts.reference_outputs import I3D_KEYS, TIMING_KEYS
 from .runner.job import print_arrays
 from .runner.notices import describe_idle_tensor_cores
 from .runner.resume.bare_arrays import find_other_clip_count
-from .runner.resume.reencoded_outputs import REENCODING_SETTINGS
+from .runner.resume.folder_survey import REENCODING_SETTINGS
 from .runner.uncorrected_inputs import UncorrectedInputs
 from .runtimes.base import Array
 from .runtimes.devices import choose_available_device

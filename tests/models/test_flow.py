@@ -639,7 +639,8 @@ def test_full_disk_or_interrupt_keeps_existing_output(
         assert f"{tmp_path / 'out' / 'pwc'}: cannot be written (No space left on device)" in outcome.reason
     monkeypatch.undo()
     (kept,) = (tmp_path / "out" / ".replaced").iterdir()
-    assert files(kept) == SAVED and (kept / "pwc" / "a_pwc.npy").read_bytes() == before
+    assert files(kept) == {f"{name}.replaced" for name in SAVED}
+    assert (kept / "pwc" / "a_pwc.npy.replaced").read_bytes() == before
     assert not list((tmp_path / "out" / "pwc").iterdir())
 
 

@@ -28,7 +28,6 @@ from ..storage.paths.locations import display_location, join_location
 from .request import Request
 from .resume.conflicts import NameClash
 from .resume.other_formats import OtherFormatNotice
-from .resume.reencoded_outputs import ReencodedOutputsNotice
 from .resume.short_windows import ShortWindowsNotice
 from .resume.unverified_outputs import UnverifiedOutputsNotice
 from .resume.update_decision import Action, Decision, Verb
@@ -46,7 +45,6 @@ class RunNotices:
         self._provenance = context.provenance
         self._reproduces_other_code = request.has_reference_inputs or request.recipe is not None
         self._uncorrected = UncorrectedInputs()
-        self._reencoded = ReencodedOutputsNotice(context)
         self._unverified = UnverifiedOutputsNotice(context, request.recipe)
         self._other_format = OtherFormatNotice(context)
         self._short_windows = ShortWindowsNotice(context)
@@ -66,7 +64,6 @@ class RunNotices:
         self._displaced_originals = set[str]()
 
     def add_decision(self, decision: Decision) -> None:
-        self._reencoded.add(decision)
         self._unverified.add(decision)
         self._other_format.add(decision)
         if decision.origin is not None and any(action.verb is Verb.COPY for action in decision.actions.values()):
@@ -105,8 +102,6 @@ class RunNotices:
         if self._num_truncated:
             log.warning(describe_truncation(self._num_truncated))
         self._short_windows.finish()
-        if is_alone:
-            self._reencoded.finish()
         if self._run.prune:  # with `overwrite`, this keeps a folder up to date, and there may be nothing to replace
             return
         has_replaced = self._has_replaced or has_set_aside

@@ -265,7 +265,9 @@ def _select_recipe_settings(
     for name, selection in selections.items():
         key = name if name in recipe.features else str(selection.feature)
         features[key] = selection.feature
-    recipe_settings = recipe.settings_for(list(features))
+    by_name = {name: Selection(feature) for name, feature in features.items()}
+    recipe_settings = address_settings(by_name, recipe.settings_for(list(features)))
+    recipe_settings |= recipe.choose_fixed_grid({name: family(feature).Settings for name, feature in features.items()})
     # If `load` has already applied the recipe, applying it again would undo the keywords given to `load`.
     if all(name in loaded and loaded[name].arguments.recipe == to_absolute_recipe(source) for name in selections):
         recipe_settings = {name: value for name, value in recipe_settings.items() if name in RUN_SETTING_NAMES}

@@ -511,7 +511,7 @@ def _model_settings(saved: FeatureItem, model: QueryModel | None = None) -> dict
     problem = explain_missing_model(saved)
     if problem is not None:
         raise SettingsError(problem)
-    return restore_model_settings(saved.metadata.provenance)
+    return restore_model_settings(saved.metadata.provenance, saved.output)
 
 
 def _check_model(saved: FeatureItem, key: _ModelKey) -> None:
