@@ -258,6 +258,7 @@ def make_legacy() -> None:
     del index[""]
     write_cache_entry(INDEX, "mine", json.dumps(index))
     INDEX.with_suffix(".jsonl").unlink()
+    INDEX.with_suffix(".layout").unlink()
 
 
 def touch(path: Path) -> None:

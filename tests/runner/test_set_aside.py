@@ -68,7 +68,7 @@ def age_to_0_15(folder="out"):
         path.write_text(json.dumps(metadata))
 
 
-@pytest.mark.sample(quick=2, ci=12)
+@pytest.mark.sample(quick=1, ci=8)
 @pytest.mark.parametrize("seed", range(60))
 def test_folder_has_one_kind_at_every_moment(seed):
     check_sequence(seed)

@@ -8,7 +8,7 @@ import json
 import logging
 import zipfile
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from pathlib import Path, PurePath
@@ -280,6 +280,19 @@ def _describe_change(source: SavedSource, path: str, relation: Relation) -> _Cha
         cause = "is unchanged, but its outputs were copied or moved beside a different file at the same relative path"
         return _Change(recorded.path, cause)
     return _Change(path, "changed since extraction")
+
+
+def remove_unjournaled_files(
+    recipe: Recipe, root: Path, videos: Collection[str], provenances: Iterable[Provenance], run: RunSettings
+) -> None:
+    """Remove these videos' legacy files while their outputs still exist, since only these can reveal an edit."""
+    folder = RecipeFolder(recipe.name, root, run)
+    if not videos or not folder.has_unjournaled_files:
+        return
+    with folder.lock():
+        for file in _list_files(recipe, folder, _group_outputs(root, provenances)):
+            if any(part.video in videos for part in file.list_parts()):
+                file.remove()
 
 
 def _clear_other_kinds(

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from ..errors import VideoFeaturesError, pluralize
 from ..outputs.readers.videos.saved_videos import SavedSource
-from .benchmark_files import write_benchmark_files
+from .benchmark_files import remove_unjournaled_files, write_benchmark_files
 from .preparing.prepared_run import PreparedRun
 from .prune import remove_outputs
 from .recipe_withdrawal import group_names_by_model, withdraw_from_recipes
@@ -49,6 +49,10 @@ def prune_or_report_episodes(prepared: PreparedRun) -> int:
 
 def _remove(prepared: PreparedRun, removals: list[Removal], is_gone: Callable[[SavedSource], bool]) -> list[Removal]:
     names = group_names_by_model(output for removal in removals for output in removal.outputs)
+    if prepared.recipe is not None and isinstance(prepared.root, Path):
+        videos = set[str]().union(*names.values())
+        provenances = prepared.context.provenance.values()
+        remove_unjournaled_files(prepared.recipe, prepared.root, videos, provenances, prepared.run)
     with withdraw_from_recipes(names, prepared.run, prepared.recipe):
         return remove_outputs(removals, is_gone, prepared.run)
 

@@ -102,6 +102,10 @@ class RecipeFolder:
             self._metadata.write(self._name + LAYOUT_SUFFIX, json.dumps(list(map(asdict, merged.values()))).encode())
             self.layouts = merged
 
+    @property
+    def has_unjournaled_files(self) -> bool:
+        return bool(self.index.keys() - self._versions.keys() - {LEGACY_TIME_KEY})
+
     def has_written(self, name: str) -> bool:
         return name in self._versions or name in self.index
 
