@@ -175,6 +175,7 @@ def describe_recipe(recipe: str) -> str:
     path = _find_recipe_file(recipe)
     name = _read_recipe(path).name  # raises if the file is invalid
     document = yaml.compose(path.read_bytes())
+    assert document is not None
     for key, value in document.value:
         if key.value in PROSE_KEYS and value.value and isinstance(value, yaml.ScalarNode):
             value.style = ">"  # folded, without quotes and escapes
