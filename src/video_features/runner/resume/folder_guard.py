@@ -148,7 +148,7 @@ class FolderGuard:
 
     def list_returning(self) -> list[tuple[str, SavedOutput]]:
         """Return the old outputs that `start` will take back, each with the name of its extractor."""
-        returning = []
+        returning: list[tuple[str, SavedOutput]] = []
         leaving = {(output.name, output.entry.details) for output in self.list_pending()}
         for extractor in self._context.extractors:
             matching = [output for outputs in self._find_matching(extractor).values() for output in outputs]
