@@ -85,7 +85,7 @@ from .tables.path_resolution import (
     suggest_pattern,
 )
 from .tables.precut import PrecutDetector, Verdict, may_be_precut
-from .tables.row_times import PRECUT_HINT, TIME_ROLES, RowTimeParser
+from .tables.row_times import PRECUT_HINT, TIME_ROLES, RowTimeParser, find_missing_time
 from .tables.table_readers import read_text_rows, read_workbook_rows
 from .tables.table_summary import OUTPUT_NAMES, TableSummary, UsedColumns
 from .tables.unread_times import check_no_unread_times
@@ -241,6 +241,7 @@ def iter_annotated_videos(
     column_map: Mapping[str, str] | str | None = None,
     named_columns: Collection[str] = (),
     used_columns: UsedColumns | None = None,
+    uses_instants: bool = False,
     *,
     refuses_unread_times: bool = False,
 ) -> Iterator[tuple[Video, TableRow]]:
@@ -258,6 +259,7 @@ def iter_annotated_videos(
         video_root,
         source_fps,
         allow_names=allow_names,
+        uses_instants=uses_instants,
         precut=precut,
         column_map=column_map,
         named_columns=named_columns,
@@ -271,7 +273,8 @@ def iter_annotated_videos(
             spelling = find_column(tuple(cells), standard)
             if spelling and spelling.casefold() not in named:
                 cells = {standard if column == spelling else column: cell for column, cell in cells.items()}
-        yield entry.video, entry.row._replace(cells=cells)
+        lacks_time = uses_instants and find_missing_time(entry.row, entry.columns) is not None
+        yield entry.video, entry.row._replace(cells=cells, lacks_time=lacks_time)
 
 
 def read_segments(file: str, source_fps: float | None, column_map: ColumnMap | None) -> tuple[list[Video], bool]:
@@ -380,6 +383,7 @@ class _ListReader:
         allow_names: Whether to accept a video's name or ID in place of a path, because the file will not be opened.
         named_columns: The columns that the command's options name, in any letter case. They are not unknown.
         pattern: Selects among the videos of a LeRobot dataset.
+        uses_instants: Whether the caller can use a row whose start equals its end, so that it needs no warning.
     """
 
     def __init__(
@@ -397,6 +401,7 @@ class _ListReader:
         named_columns: Collection[str] = (),
         used_columns: UsedColumns | None = None,
         pattern: str | None = None,
+        uses_instants: bool = False,
         warn: Callable[[str], None] = log.warning,
     ) -> None:
         self._file = file = name_table(source)
@@ -415,6 +420,7 @@ class _ListReader:
         self._named_columns = {name.casefold() for name in (*named_columns, *self.fields)}
         self.has_root = video_root is not None
         self._precut = precut
+        self._uses_instants = uses_instants
         fps = parse_cell_fps(source_fps)
         if source_fps is not None and fps is None:
             raise SettingsError(
@@ -479,7 +485,7 @@ class _ListReader:
         for entry in entries:
             if has_reversed_range(entry.video):
                 reversed_places.append(entry.row.place)
-            elif has_empty_range(entry.video):
+            elif has_empty_range(entry.video) and not self._uses_instants:
                 count += 1
                 first_place = first_place or entry.row.place
             yield entry

@@ -258,21 +258,18 @@ def allow_tf32(allowed: bool, *, convolutions: bool = False) -> Iterator[None]:
 
     With `convolutions`, cuDNN may use TF32 even if matrix products are not `allowed` to.
 
-    PyTorch has two interfaces: the `allow_tf32` flags and, since 2.9, an `fp32_precision` for each operation. Setting a
+    PyTorch has two interfaces: the `allow_tf32` flags, and an `fp32_precision` for each operation. Setting a
     flag overwrites the precisions, and reading a flag raises an error if the precisions contradict it. Models and
     torch.compile use both interfaces, so both are set.
     """
     backends: Any = torch.backends
-    precisions = {}  # {operation on a GPU: its new precision}
-    operations = []
-    if hasattr(backends, "fp32_precision"):
-        cudnn_precision = "tf32" if allowed or convolutions else "ieee"
-        precisions = {
-            backends.cuda.matmul: "tf32" if allowed else "ieee",
-            backends.cudnn.conv: cudnn_precision,
-            backends.cudnn.rnn: cudnn_precision,
-        }
-        operations = [*precisions, backends.mkldnn.matmul]
+    cudnn_precision = "tf32" if allowed or convolutions else "ieee"
+    precisions = {  # {operation on a GPU: its new precision}
+        backends.cuda.matmul: "tf32" if allowed else "ieee",
+        backends.cudnn.conv: cudnn_precision,
+        backends.cudnn.rnn: cudnn_precision,
+    }
+    operations = [*precisions, backends.mkldnn.matmul]
     saved_precisions = [operation.fp32_precision for operation in operations]
     # With all precisions at "ieee", reading `cudnn.allow_tf32` raises only if the flag is True.
     for operation in operations:
@@ -351,7 +348,7 @@ def stack_on_device(device: torch.device, arrays: Sequence[Any], *, uses_copy_st
         copy stream       ▏batch 2   ▏batch 3
         compute stream    ▏batch 1   ▏batch 2   ▏batch 3
     """
-    if any(isinstance(array, Tensor) for array in arrays):
+    if any(issubclass(kind, Tensor) for kind in set(map(type, arrays))):
         return torch.stack([torch.as_tensor(array, device=device) for array in arrays])
     if device.type != "cuda" or not uses_copy_stream:
         return torch.from_numpy(np.require(stack_arrays(arrays), requirements=["C", "W"])).to(device)
