@@ -33,7 +33,7 @@ from .extraction.stream import list_outputs
 from .inputs.tables.table_readers import read_limited_text
 from .media.video_spec import Video
 from .messages import Message
-from .models import registry
+from .models import r21d, registry
 from .models.extractor import Extractor, get_load_arguments, load_core
 from .outputs.edited_files import can_open
 from .outputs.file_names import OutputPaths
@@ -174,6 +174,7 @@ class BaseExtractor:
     feature_type: ClassVar[str]
     on_extraction: str
     output_path: PathLike
+    step_size: int | None
     source_fps: float | None = None
     _dtype: ClassVar[type] = np.float64
     _timing_keys: ClassVar[tuple[str, ...]] = TIMING_KEYS
@@ -339,7 +340,15 @@ class BaseExtractor:
         keys = [*reference_config.MODEL_DEFAULTS[self.feature_type], "device", "show_pred"]
         values = {key: getattr(self, key) for key in keys}
         inputs = reference_config.get_reference_inputs(self.feature_type, registry.family(self.feature_type).Settings)
-        return inputs | reference_config.drop_stock_values(self.feature_type, values) | self._own_settings
+        settings = inputs | reference_config.drop_stock_values(self.feature_type, values) | self._own_settings
+        if "weights" in settings and "model_name" in values:  # a CLIP checkpoint may need even the stock name
+            settings["model_name"] = values["model_name"]
+        if "stack_size" in settings and settings.keys().isdisjoint(["every", "steps"]):
+            settings["step_size"] = self._get_step_size()  # in the reference, it does not follow `stack_size`
+        return settings
+
+    def _get_step_size(self) -> int | None:
+        return self.step_size
 
     def _check_internals(self) -> None:
         replaced = [name for name in INTERNALS if hasattr(self, name)]
@@ -401,7 +410,12 @@ class ExtractR21D(BaseExtractor):
     """Returns `r21d`, float64 (N, 512)."""
 
     feature_type = "r21d"
+    model_name: str
     _timing_keys = ()
+
+    def _get_step_size(self) -> int:
+        r21d.R2Plus1D.check_model_name(self.model_name)
+        return self.step_size or r21d.VARIANTS[self.model_name].clip_length
 
 
 class ExtractS3D(BaseExtractor):

@@ -1,73 +1,101 @@
-"""A default stride that is longer than the clips causes one warning, whose advice works."""
+"""`stack_size` alone also sets the stride. Where another stride is kept and leaves gaps, a warning names them."""
 
 import re
+from argparse import Namespace
+from pathlib import Path
 
 import numpy as np
 import pytest
 
 from support.media.media_files import write_video
+from support.media.numbered_frames import numbered
 from support.models import transparent_models
 from support.running import check_line
 from support.warning_lists import get_warnings
-from video_features import extract, load, plan
+from video_features import load, reference
+from video_features.runner.request import Request
 
 FRAMES = np.zeros((420, 48, 64, 3), np.uint8)
+
+
+@pytest.fixture(autouse=True)
+def here(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
 
 
 def list_warnings(caplog):
     return [text for text in caplog.messages if "default stride" in text]
 
 
-def count_clips(feature, **settings):
-    (planned,) = plan(FRAMES, feature, source_fps=25, **settings)
-    (shape,) = planned.shapes[feature].values()
-    return shape[0]
-
-
-def test_each_suggested_stride_gives_its_clips(caplog):
-    assert count_clips("i3d", streams="rgb", stack_size=16) == 7
-    (warning,) = list_warnings(caplog)
-    assert "skips 48 of every 64 frames" in warning
-    steps = re.findall(r"step_size=(\d+)", warning)
-    counts = [count_clips("i3d", streams="rgb", stack_size=16, step_size=step) for step in steps]
-    assert counts == [420 // 16, 420 // 17, 7]  # the reference tool empties its stack after 17 frames
-    assert list_warnings(caplog) == [warning]
+def get_strides(features, **settings):
+    return [one.settings.step_size for one in Request.from_settings(features, settings).build_extractors()]
 
 
 @pytest.mark.parametrize(
-    ("feature", "settings", "count"),
+    ("stack_size", "clips"), [(2, [[0, 1], [2, 3], [4, 5], [6, 7], [8, 9]]), (5, [[0, 1, 2, 3, 4], [5, 6, 7, 8, 9]])]
+)
+def test_clips_follow_each_other(stack_size, clips, caplog, monkeypatch):
+    transparent_models.register(monkeypatch)
+    extractor = load("clips", stack_size=stack_size, device="cpu")  # its own clips have 4 frames
+    assert extractor.extract(np.stack(numbered(10)), source_fps=25).embeddings.tolist() == clips
+    assert get_warnings(caplog) == []
+
+
+@pytest.mark.parametrize(
+    ("feature", "settings", "stride"),
     [
-        ("s3d", {"stack_size": 16}, 1),
-        ("r21d", {"stack_size": 8, "step_size": None}, 1),
-        ("r21d", {"stack_size": 8, "extraction_total": 32}, 1),
-        ("r21d", {}, 0),
-        ("r21d", {"stack_size": 32}, 0),
-        ("r21d", {"stack_size": 8, "r21d": {"step_size": 16}}, 0),
-        ("r21d", {"stack_size": 8, "extraction_total": 8}, 0),
-        ("r21d", {"stack_size": 8, "every": "1s"}, 0),
-        ("i3d", {"stack_size": 16, "streams": "rgb", "first_clip": True}, 0),
+        ("i3d", {"stack_size": 16}, 16),
+        ("s3d", {"stack_size": "128"}, 128),
+        ("r21d", {"stack_size": 8, "step_size": None}, 8),
+        ("r21d", {"stack_size": 8, "extraction_total": 32}, 8),
+        ("i3d_resnet50", {"stack_size": 32}, 32),
+        ("videomae_v2", {"stack_size": 8}, 8),
+        # The stride is given, or the clip length is the default.
+        ("r21d", {"stack_size": 8, "r21d": {"step_size": 16}}, 16),
+        ("videomae_v2", {"stack_size": 16}, 4),
+        ("synchformer", {"stack_size": 16}, 8),
+        # A stride without an effect stays as earlier releases have saved it.
+        ("i3d", {"stack_size": 16, "extraction_total": 17}, 64),
+        ("i3d", {"stack_size": 16, "every": "1s"}, 64),
+        ("i3d", {"stack_size": 16, "first_clip": True}, 64),
+        ("i3d", {"recipe": "fvd"}, 64),
     ],
 )
-def test_only_gaps_of_a_default_stride_are_reported(caplog, feature, settings, count):
-    count_clips(feature, **settings)
-    assert get_warnings(caplog) == list_warnings(caplog)
-    assert [warning.count("step_size=") for warning in list_warnings(caplog)] == [2] * count  # only i3d has a third
+def test_stride_of_built_in_models(feature, settings, stride):
+    assert get_strides([feature], **settings) == [stride]
 
 
-def test_advice_changes_only_the_model_with_gaps(caplog):
-    plan(FRAMES, ["r21d", "s3d"], source_fps=25, stack_size=16)
+def test_stride_changes_only_for_the_model_with_the_new_length():
+    assert get_strides(["r21d", "s3d"], s3d={"stack_size": 32}) == [16, 32]
+
+
+def test_own_recipe_keeps_its_stride():
+    Path("mine.yaml").write_text("feature: s3d\nstack_size: 16\n")
+    assert get_strides(["s3d"], recipe="mine.yaml") == [64]
+
+
+@pytest.mark.parametrize(("name", "stride"), [("ExtractS3D", 64), ("ExtractR21D", 16), ("ExtractI3D", 15)])
+def test_reference_classes_keep_their_stride(name, stride, monkeypatch):
+    def report_stride(feature, **settings):
+        raise LookupError(get_strides([feature], **settings))
+
+    monkeypatch.setattr(reference, "load", report_stride)
+    with pytest.raises(LookupError, match=rf"\[{stride}\]"):
+        getattr(reference, name)(Namespace(stack_size=14, device="cpu"))
+
+
+def test_key_value_command_keeps_its_stride_and_each_suggestion_gives_its_clips(caplog):
+    def count_clips(extra=""):
+        output = check_line(f"feature_type=i3d streams=rgb stack_size=16 video_paths=a.mp4 dry_run=true {extra}")
+        return int(re.search(r"(\d+), 1024", output)[1])
+
+    write_video(Path("a.mp4"), FRAMES)
+    assert count_clips() == 7
     (warning,) = list_warnings(caplog)
-    assert 's3d={"step_size": 16}' in warning
-
-
-@pytest.mark.parametrize("is_loaded", [False, True])
-def test_run_warns_once(caplog, monkeypatch, is_loaded):
-    transparent_models.register(monkeypatch)
-    name = transparent_models.Clips.name
-    feature = load(name, stack_size=2, device="cpu") if is_loaded else name
-    outcomes = extract({"a": FRAMES[:10], "b": FRAMES[:10]}, feature, stack_size=2, source_fps=25, device="cpu")
-    assert [outcome.status for outcome in outcomes] == ["done", "done"]
-    assert len(list_warnings(caplog)) == 1
+    assert "skips 48 of every 64 frames" in warning
+    counts = list(map(count_clips, re.findall(r"step_size=\d+", warning)))
+    assert counts == [420 // 16, 420 // 17, 7]  # the reference tool empties its stack after 17 frames
+    assert list_warnings(caplog) == [warning]
 
 
 @pytest.mark.parametrize(
@@ -81,8 +109,7 @@ def test_run_warns_once(caplog, monkeypatch, is_loaded):
         ("extract --recipe xdviolence-i3d a.mp4 --dry-run --stack-size 12", 1),
     ],
 )
-def test_stride_of_a_config_or_recipe_is_a_default_for_shorter_clips(arguments, count, caplog, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
+def test_stride_of_a_config_or_recipe_is_a_default_for_shorter_clips(arguments, count, caplog, tmp_path):
     write_video(tmp_path / "a.mp4", FRAMES[:40])
     (tmp_path / "run.yml").write_text("feature_type: r21d\nvideo_paths: a.mp4\nstack_size: 8\nstep_size: 16\n")
     check_line(arguments)

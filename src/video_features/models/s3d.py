@@ -26,6 +26,7 @@ from ..settings import setting
 from ..settings.player_defaults import AUTO
 from ..settings.shared import Group
 from ..settings.trained_settings import TrainedSettings, mean_setting, std_setting
+from ..settings.visual_settings import step_size_setting
 from ..weights import REFERENCE_WEIGHTS_URL, Weights
 from ._kinetics import get_kinetics_400_labels
 from .base import ClipModel
@@ -123,7 +124,7 @@ class S3D(ClipModel):
             25.0, "Frames sampled per second, as by FFmpeg's fps filter. Use null for every frame.", metavar="FPS"
         )
         stack_size: int = setting(64, f"Frames per clip, at least {MIN_FRAMES}.", metavar="N")
-        step_size: int = setting(64, "Stride between consecutive clips, in frames.", metavar="N")
+        step_size: int = step_size_setting(64)
         mean: tuple[float, ...] | None = mean_setting((0.5, 0.5, 0.5))
         std: tuple[float, ...] | None = std_setting((0.5, 0.5, 0.5))
         resize: str | None = setting(

@@ -174,7 +174,7 @@ def _warn_about_untracked_files(name: str) -> None:
 
 
 def warn_about_stride_gaps(request: Request, extractors: Iterable[ExtractorCore]) -> None:
-    """Warn about each clip model whose default stride is longer than its clips."""
+    """Warn if a recipe, a config or a `key=value` command keeps a stride that is longer than the given clips."""
     for extractor in extractors:
         name = extractor.name
         if name in request.loaded:  # `load` has warned already

@@ -35,6 +35,7 @@ from ..settings.player_defaults import AUTO
 from ..settings.recipes import Recipe, find_recipe
 from ..settings.recipes.recipe import to_absolute_recipe
 from ..settings.run_settings import RUN_SETTING_NAMES
+from ..settings.sampling_choices import list_unused_settings
 from ..settings.shared import get_group, is_shared
 from ..settings.usual_names import unknown_setting_message
 from ..settings.validation import is_switch, list_choices
@@ -90,6 +91,8 @@ class Request:
         videos: VideoInputs = (),
         loaded: Mapping[str, LoadedExtractor] | None = None,
         origins: Mapping[str, Origin] | None = None,
+        *,
+        has_reference_inputs: bool = False,
     ) -> Request:
         """Parse untyped settings, and distribute them to the run and the features.
 
@@ -129,14 +132,19 @@ class Request:
         feature_by_name = {name: feature for name, (feature, _) in selections.items() if name != feature}
         given_origins = dict.fromkeys(given, Origin.USER) | address_settings(selections, origins or {})
         by_key = {key: given_origins[key] if key in given else Origin.RECIPE for key in settings}
+        all_origins = _collect_origins(by_key, recipe, selections, loaded)
+        if not has_reference_inputs:
+            for name in selections.keys() - loaded.keys():
+                settings_by_name[name] = _fit_stride_to_clips(name, settings_by_name[name], all_origins)
         request = cls(
             settings_by_name,
             run,
             videos,
             recipe,
             feature_by_name=feature_by_name,
-            origins=_collect_origins(by_key, recipe, selections, loaded),
+            origins=all_origins,
             loaded=loaded,
+            has_reference_inputs=has_reference_inputs,
         )
         request._check_distinct_models()
         return request
@@ -236,6 +244,23 @@ class Request:
 
         if self.list_file is not None and isinstance(self.videos, list):
             check_any_exists(self.videos, self.list_file)
+
+
+def _fit_stride_to_clips(name: str, settings: FeatureSettings, origins: SettingOrigins) -> FeatureSettings:
+    """Set `step_size` to `stack_size` if the user has changed only the clip length. A recipe keeps its stride."""
+    shared = settings.shared
+    if shared.stack_size is None or not is_shared(settings, "step_size"):
+        return settings
+    is_default_length = shared.stack_size == getattr(type(settings), "stack_size", None)
+    if is_default_length or origins.get(name, "stack_size") <= Origin.RECIPE:
+        return settings
+    if shared.step_size is not None and origins.get(name, "step_size") is not Origin.DEFAULT:
+        return settings
+    # A stride without an effect must not change the metadata. I3D's flow takes one more frame than its clip.
+    is_single_clip = shared.extraction_total is not None and shared.extraction_total <= shared.stack_size + 1
+    if is_single_clip or shared.first_clip or "step_size" in list_unused_settings(settings):
+        return settings
+    return replace(settings, step_size=shared.stack_size)  # type: ignore[call-arg]
 
 
 def _collect_origins(

@@ -445,6 +445,15 @@ def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
 AUTO_TAIL_HELP = "auto drops them unless they are over a fifth of the video, and then adds a clip that ends with it."
 
 
+def step_size_setting(default: int) -> Any:
+    """Return the setting `step_size` of a family whose default stride is a fixed number."""
+    return setting(
+        default,
+        Message("Stride between consecutive clips, in frames. If you change only {stack_size}, it is also the stride."),
+        metavar="N",
+    )
+
+
 def auto_tail_setting() -> Any:
     """Return the setting `tail` of the built-in clip models."""
     return setting(
@@ -471,7 +480,7 @@ class ClipSettings(VisualSettings, OutputSettings):
     )
     step_size: int | None = setting(
         None,
-        "Stride between consecutive clips, in frames.  [default: the model's training clip length]",
+        Message("Stride between consecutive clips, in frames.  [default: {stack_size}]"),
         group=Group.CLIPS,
         metavar="N",
         bounds=STEP_SIZE_BOUNDS,

@@ -162,8 +162,9 @@ class ParsedConfig:
             raise SettingsError(Message("{precut} needs {file_with_video_paths}", file_with_video_paths="FILE"))
         origins = dict.fromkeys(settings, Origin.COMMAND)
         origins |= {key: self.origins.get(key, Origin.CONFIG) for key in self.settings}
-        request = Request.from_settings(features, settings, self.paths, origins=origins)
-        request = replace(request, has_reference_inputs=self.is_reference_syntax)
+        request = Request.from_settings(
+            features, settings, self.paths, origins=origins, has_reference_inputs=self.is_reference_syntax
+        )
         _warn_if_defaults_override_recipe(request, {key: defaults[key] for key in defaults.keys() - self.settings})
         request, column_map = request.share_column_map(len(self.list_files))
         if not self.list_files:

@@ -38,7 +38,7 @@ from ...model_info.model_facts import ModelFacts
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import Bounds, setting
 from ...settings.trained_settings import TrainedRateSettings
-from ...settings.visual_settings import AUTO_TAIL_HELP, check_crop_size
+from ...settings.visual_settings import AUTO_TAIL_HELP, check_crop_size, step_size_setting
 from ...weights import REFERENCE_WEIGHTS_URL, Weights, disk_cached, read_checkpoint, select_weights
 from ...weights.resolve import resolve_weights
 from ...weights.selection import LoadOptions
@@ -161,7 +161,7 @@ class I3DSettings(TrainedRateSettings):
     stack_size: int = setting(
         64, f"Frames per clip, at least {MIN_FRAMES}. Each clip spans one more, for its flow.", metavar="N"
     )
-    step_size: int = setting(64, "Stride between consecutive clips, in frames.", metavar="N")
+    step_size: int = step_size_setting(64)
     tail: Literal["auto", "drop", "pad", "cycle"] = setting(  # type: ignore[assignment]
         "auto",
         "Frames left over after the last full clip: discard them (drop), or fill one more clip by repeating the last "

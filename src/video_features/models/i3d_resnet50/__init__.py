@@ -20,7 +20,7 @@ from ...messages import Message
 from ...model_info.model_facts import ModelFacts
 from ...settings import setting
 from ...settings.trained_settings import TrainedRateSettings, mean_setting, std_setting
-from ...settings.visual_settings import check_crop_size
+from ...settings.visual_settings import check_crop_size, step_size_setting
 from ...weights import Weights
 from .. import i3d
 from .._kinetics import get_kinetics_400_labels
@@ -79,7 +79,7 @@ class I3DResNet50(ClipModel):
         feature = "i3d_resnet50"
         model_name: str = setting("baseline", "Model: baseline, or nonlocal (with non-local blocks).", metavar="NAME")
         stack_size: int = setting(16, f"Frames per clip, at least {MIN_FRAMES}.", metavar="N")
-        step_size: int = setting(16, "Stride between consecutive clips, in frames.", metavar="N")
+        step_size: int = step_size_setting(16)
         mean: tuple[float, ...] | None = mean_setting((0.45, 0.45, 0.45))
         std: tuple[float, ...] | None = std_setting((0.225, 0.225, 0.225))
 

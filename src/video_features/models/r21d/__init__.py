@@ -128,11 +128,6 @@ class R2Plus1D(ClipModel):
         stack_size: int | None = setting(
             None, "Frames per clip.  [default: 16, 32 or 8, as in the model's name]", metavar="N"
         )
-        step_size: int | None = setting(
-            None,
-            "Stride between consecutive clips, in frames.  [default: 16, 32 or 8, as in the model's name]",
-            metavar="N",
-        )
 
     settings: Settings
 

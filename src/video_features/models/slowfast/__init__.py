@@ -166,9 +166,6 @@ class SlowFastFamily(ClipModel):
             ),
             metavar="N",
         )
-        step_size: int | None = setting(
-            None, "Stride between consecutive clips, in frames.  [default: 64, or 128 for the 16x8 model]", metavar="N"
-        )
         tail: Literal["auto", "drop", "pad"] = auto_tail_setting()  # type: ignore[assignment]
         preprocessing: Literal["pytorchvideo", "hero"] = setting(
             "pytorchvideo",

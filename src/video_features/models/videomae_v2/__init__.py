@@ -26,7 +26,7 @@ from ...messages import Hint, Message
 from ...model_info.model_facts import ModelFacts
 from ...settings import setting
 from ...settings.trained_settings import TrainedRateSettings, mean_setting, std_setting
-from ...settings.visual_settings import check_crop_size
+from ...settings.visual_settings import check_crop_size, step_size_setting
 from ...weights import Weights
 from .._kinetics import KINETICS_710_LABELS, get_kinetics_710_labels
 from ..base import ClipModel
@@ -100,7 +100,7 @@ class Settings(TrainedRateSettings, without=["crops"]):
         GIANT, f"Model: {', '.join(VARIANTS)}. The giant models are slow without a GPU.", metavar="NAME"
     )
     stack_size: int = setting(16, "Frames per clip, an even number. The models were trained on 16.", metavar="N")
-    step_size: int = setting(4, "Stride between consecutive clips, in frames.", metavar="N")
+    step_size: int = step_size_setting(4)
     mean: tuple[float, ...] | None = mean_setting((0.485, 0.456, 0.406))
     std: tuple[float, ...] | None = std_setting((0.229, 0.224, 0.225))
 
