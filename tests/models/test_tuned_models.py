@@ -246,22 +246,27 @@ def test_config_of_another_program_is_ignored(content, caplog):
 
 @pytest.mark.sample(quick=2)
 @pytest.mark.parametrize(
-    ("subfolder", "modules", "settings", "phrases"),
+    ("subfolder", "modules", "remedy"),
     [
-        ("", ["Dense"], {}, ["Dense"]),
-        ("0_CLIPModel", ["Dense"], {}, ["Dense"]),
-        ("", ["Normalize"], {}, ["normalize=True"]),
-        ("", ["Normalize"], {"normalize": True}, []),
-        ("", [], {}, []),
+        ("", ["Dense", "Normalize"], "without modules.json"),
+        ("0_CLIPModel", ["Dense"], "without modules.json"),
+        ("", ["Normalize"], "normalize=True"),
+        ("", [], ""),
     ],
 )
-def test_modules_of_sentence_transformers_are_named(subfolder, modules, settings, phrases, caplog):
+def test_skipped_modules_of_sentence_transformers_are_refused(subfolder, modules, remedy, caplog):
     folder = CLIP.save(Path("tuned", subfolder), CLIP.build("CLIPModel"))
     steps = [(subfolder, "CLIPModel"), *((f"1_{kind}", kind) for kind in modules)]
     listed = [{"path": path, "type": f"sentence_transformers.models.{kind}"} for path, kind in steps]
     Path("tuned/modules.json").write_text(json.dumps(listed))
-    CLIP.extract(folder, **settings)
-    assert_warnings(get_warnings(caplog), *phrases)
+    if remedy:
+        with pytest.raises(SettingsError, match=f"would be skipped: {', '.join(modules)}; .*{remedy}"):
+            CLIP.extract(folder)
+    CLIP.extract(folder, pool="mean")  # an earlier output, on purpose
+    if remedy == "without modules.json":
+        Path("tuned/modules.json").unlink()
+    CLIP.extract(folder, normalize=remedy == "normalize=True")
+    assert get_warnings(caplog) == []
 
 
 @pytest.mark.sample(quick=2)

@@ -372,7 +372,7 @@ def test_open_clip_folder(small_clip, frame):
 @pytest.mark.parametrize(
     ("settings", "is_nested", "remedies"),
     [
-        ({}, True, ['model="ViT-B-32" for GELU']),
+        ({"model": "ViT-B-32"}, True, []),
         ({}, False, []),
         ({"model": "ViT-B/32"}, True, []),
         ({"model": "RN50"}, True, ["force_quick_gelu=False"]),
@@ -385,6 +385,12 @@ def test_warning_about_what_a_clip_checkpoint_cannot_tell(settings, is_nested, r
     list(plan("a.mp4", "clip", weights="last.pt", **settings))
     for warning, remedy in zip(list_warnings(caplog), remedies, strict=True):
         assert remedy in warning
+
+
+def test_training_checkpoint_of_clip_needs_a_model(frame):
+    torch.save({"epoch": 1, "state_dict": {"logit_scale": torch.ones(())}}, "last.pt")
+    with pytest.raises(SettingsError, match=r'model="ViT-B-32" for GELU.*model="ViT-B/32" .*QuickGELU'):
+        list(plan("a.mp4", "clip", weights="last.pt"))
 
 
 @pytest.mark.slow

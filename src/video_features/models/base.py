@@ -200,7 +200,7 @@ class ModelFamily(ABC):
 
     @classmethod  # noqa: B027
     def check_settings(cls, settings: Any, given: Container[str]) -> None:
-        """Warn about doubtful settings, once per run. `given` names the settings that the user has set."""
+        """Refuse or warn about doubtful settings, once per run. `given` names the settings that the user has set."""
 
     @classmethod
     def get_model_facts(cls, settings: Any) -> ModelFacts:

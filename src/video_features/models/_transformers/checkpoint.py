@@ -9,7 +9,7 @@ import json
 import logging
 import re
 from abc import abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
@@ -22,6 +22,7 @@ from ...extraction.layers.selection import OutputSelection, TokenLayout
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...settings import FeatureSettings
+from ...settings.shared import is_set
 from ...storage.paths.locations import glob_user_files, is_file, is_folder
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import (
@@ -44,8 +45,8 @@ from .unused_configs import (
     MODULES_FILE,
     PROCESSOR_PREFIX,
     check_same_configs,
+    check_sentence_modules,
     flatten_options,
-    warn_about_sentence_modules,
 )
 
 if TYPE_CHECKING:
@@ -93,7 +94,6 @@ class TransformersModel(ModelFamily):
             self._check_configs_beside_weights(settings, predicts=predict)
         settings = self.configure(settings)
         super().__init__(replace(settings, model_name=self.checkpoint.display_name), predict=predict)
-        self._warn_about_sentence_modules()
 
     def _check_configs_beside_weights(self, settings: Any, *, predicts: bool) -> None:
         """Raise an error if the user's checkpoint has its own adapter, or other configs than the named model."""
@@ -114,15 +114,23 @@ class TransformersModel(ModelFamily):
             used_options, saved_options, settings=settings, model_name=checkpoint.name, folder=folder, predicts=predicts
         )
 
-    def _warn_about_sentence_modules(self) -> None:
-        folders = [self.checkpoint.folder.resolve()]
-        if self.settings.weights is not None:
-            folders.append(self.settings.weights.parent.resolve())
-        applied = list(self.sentence_modules)
-        if self.is_normalized or self.settings.shared.normalize:
-            applied.append("Normalize")
-        for folder in folders:
-            warn_about_sentence_modules(folder, applied)
+    @classmethod
+    def check_settings(cls, settings: Any, given: Container[str]) -> None:
+        """Refuse to skip modules of sentence-transformers, unless the user has selected an earlier output."""
+        weights = cls.locate_weights(settings)
+        is_listed = bool(weights.paper) and settings.weights is None
+        selected = [name for name in ("pool", "layer", "layers", "modules") if name in given and is_set(settings, name)]
+        if is_listed or selected:
+            return
+
+        def is_applied(module: str) -> bool:
+            if module == "Normalize":
+                return settings.shared.normalize or cls(settings).is_normalized
+            return module in cls.sentence_modules
+
+        check_sentence_modules(open_checkpoint(cls.name, settings, weights).folder.resolve(), is_applied)
+        if settings.weights is not None:
+            check_sentence_modules(settings.weights.parent.resolve(), is_applied)
 
     @classmethod
     def locate_weights(cls, settings: Any) -> Weights:

@@ -5,16 +5,14 @@ from __future__ import annotations
 import json
 import logging
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from ..._utils.log_once import log_once
 from ..._utils.logs import log_and_ignore
 from ...errors import SettingsError
-from ...messages import Hint, Message
+from ...messages import Hint
 from ...settings import FeatureSettings
-from . import OWN_MODEL_HINT
 
 log = logging.getLogger(__name__)
 
@@ -63,17 +61,28 @@ def check_same_configs(
     )
 
 
-def warn_about_sentence_modules(folder: Path, applied: Collection[str]) -> None:
-    """Warn if sentence-transformers runs modules after the model in `folder`, other than the classes in `applied`."""
+def check_sentence_modules(folder: Path, is_applied: Callable[[str], bool]) -> None:
+    """Raise SettingsError if sentence-transformers runs a module after the model in `folder`, and this run would not.
+
+    `is_applied` takes the name of a module's class, such as "Dense".
+    """
     for root in (folder, folder.parent):  # the model may have its own subfolder, such as `0_CLIPModel`
+        names = []
         with log_and_ignore((OSError, ValueError, TypeError, KeyError), log, "No modules in %s", root):
             model, *modules = json.loads((root / MODULES_FILE).read_bytes())
-            names = [str(module["type"]).rpartition(".")[2] for module in modules]
-            skipped = [name for name in names if name not in applied]
-            if skipped and root / model["path"] == folder:
-                hint = Hint("give {normalize}", normalize=True) if skipped == ["Normalize"] else OWN_MODEL_HINT
-                cause = f"{root / MODULES_FILE}: these modules of sentence-transformers are not applied"
-                log_once(Message("{}: {}", cause, ", ".join(skipped), hints=[hint]))
+            if root / model["path"] == folder:
+                names = [str(module["type"]).rpartition(".")[2] for module in modules]
+        skipped = [name for name in names if not is_applied(name)]
+        if not skipped:
+            continue
+        hints: list[str | Hint] = [Hint("give {normalize}", normalize=True)]
+        if skipped != ["Normalize"]:
+            hints = [
+                "the repository's examples/any_encoder.py runs all modules of a model that accepts videos",
+                f"for the features before these modules, pass a copy of the model's folder without {MODULES_FILE}",
+            ]
+        cause = f"{root / MODULES_FILE}: these modules of sentence-transformers would be skipped: {', '.join(skipped)}"
+        raise SettingsError(cause, hints=hints)
 
 
 def flatten_options(options: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:

@@ -262,7 +262,7 @@ class Clip(FrameModel):
             _check_preprocessing(folder, name, kwargs)
         if name in OPENAI_ARCHITECTURES:
             if kwargs.keys().isdisjoint(["force_quick_gelu", "quick_gelu"]):
-                _warn_about_quick_gelu(name, settings.weights, is_default="model_name" not in given)
+                _check_activation(name, settings.weights, is_default="model_name" not in given)
         elif "/" not in name and name in list_architectures() and not find_library_folder("clip", name):
             tag = find_tag_with_own_preprocessing(name)
             if tag and "mean" not in given and not any(key.startswith("image_") for key in kwargs):
@@ -380,24 +380,24 @@ def _check_preprocessing(folder: LibraryFolder, name: str, kwargs: Mapping[str, 
         raise folder.explain_unused_config(name, "preprocessing")
 
 
-def _warn_about_quick_gelu(name: str, path: Path, *, is_default: bool) -> None:
-    """Warn if a training checkpoint gets QuickGELU from one of OpenAI's names, which the user may not have meant."""
+def _check_activation(name: str, path: Path, *, is_default: bool) -> None:
+    """Refuse a training checkpoint without a model name, and warn if the name is both OpenAI's and open_clip's."""
     architecture = OPENAI_ARCHITECTURES[name]
-    if name == architecture:  # RN50 is also open_clip's name for the architecture with GELU
-        gelu = Hint("{model_kwargs}", model_kwargs="force_quick_gelu=False")
-    elif is_default:
-        gelu = Hint("{model_name}", model_name=architecture)
-    else:
+    is_ambiguous_name = name == architecture  # RN50 is also open_clip's name for the architecture with GELU
+    if not (is_default or is_ambiguous_name) or not _is_training_checkpoint(path):
         return
-    if _is_training_checkpoint(path):
-        hint = Hint(
-            "give {} for GELU, open_clip's default, or {model_name} to keep QuickGELU",
-            gelu,
-            model_name=f"{architecture}-quickgelu",
+    if is_default:
+        hint = either(
+            Hint("name the trained architecture, such as {model_name} for GELU", model_name=architecture),
+            Hint("{model_name} for OpenAI's, with QuickGELU", model_name=name),
         )
-        log.warning(
-            Message("{}: runs as {}, with QuickGELU, but does not record its activation", path, name, hints=[hint])
-        )
+        raise SettingsError(f"{path}: a training checkpoint does not record its activation", hints=[hint])
+    hint = Hint(
+        "give {model_kwargs} for GELU, open_clip's default, or {model_name} to keep QuickGELU",
+        model_kwargs="force_quick_gelu=False",
+        model_name=f"{architecture}-quickgelu",
+    )
+    log.warning(Message("{}: runs as {}, with QuickGELU, but does not record its activation", path, name, hints=[hint]))
 
 
 def _is_training_checkpoint(path: Path) -> bool:
