@@ -5,11 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import av
 import pytest
 
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
-from video_features import MediaError, Outcome, Video, cut, extract, load, plan, read_list
+from video_features import MediaError, Outcome, Video, cut, extract, load, open_video, plan, read_list
 
 
 @pytest.fixture(autouse=True)
@@ -105,3 +106,15 @@ def test_joined_recordings_are_as_long_as_their_frames() -> None:
 def test_video_that_ends_long_before_its_audio_is_read() -> None:
     ffmpeg("-i", "a.mp4", "-f", "lavfi", "-i", "sine=d=8", "-c:v", "copy", "long.mp4")
     assert get_range(extract_row("path,start,end\nlong.mp4,0,8")) == (0, 2)
+
+
+@pytest.mark.parametrize("time_range", [(0, 0.04), (9, 10)])
+def test_error_about_a_range_has_the_length_of_the_whole_video(time_range: tuple[float, float], tmp_path: Path) -> None:
+    with av.open(tmp_path / "late.avi", "w") as file:  # with B-frames, an AVI starts one frame late
+        stream = file.add_stream("mpeg4", 25, {"bf": "2"}, width=64, height=48)
+        for frame in [*(av.VideoFrame.from_ndarray(rgb) for rgb in 4 * list(gray_frames(25))), None]:
+            file.mux(stream.encode(frame))
+    start, end = time_range
+    video = open_video(tmp_path / "late.avi", start_seconds=start, end_seconds=end)
+    with video, pytest.raises(MediaError, match=r"it lasts from 0\.04 s to 4\.04 s"):
+        len(video)

@@ -240,7 +240,7 @@ class VideoReader:
         """The frames of the file that lie in the time range."""
         locator = self._locator
         if not locator.indices:
-            raise self._explain_empty_range("video", locator.times.starts[0], locator.times.end)
+            raise self._explain_empty_range("video", *locator.find_video_extent())
         return locator.indices
 
     @cached_property
@@ -256,6 +256,10 @@ class VideoReader:
         times = self._locator.times
         return self._segment.overlap(times.start_of(indices.start), times.start_of(indices.stop))
 
+    @property
+    def _subject(self) -> str:
+        return "this video" if self._segment == Segment() else "this time range"
+
     def _explain_empty_range(self, media_type: str, start: Fraction, end: Fraction) -> MediaError:
         return MediaError(
             f"{self._source.location}: there is no {media_type} {self._segment.describe()}: "
@@ -267,7 +271,7 @@ class VideoReader:
             raise TypeError("expected frame indices, got booleans; convert a mask with np.flatnonzero")
         number = operator.index(index)
         if not -self.num_frames <= number < self.num_frames:
-            raise IndexError(f"no frame {number}: this video has {pluralize(self.num_frames, 'frame')}")
+            raise IndexError(f"no frame {number}: {self._subject} has {pluralize(self.num_frames, 'frame')}")
         return self._indices[number]
 
     def _find_frames_played_at(self, times: npt.NDArray[np.float64]) -> npt.NDArray[np.intp]:
@@ -278,7 +282,9 @@ class VideoReader:
         tolerances = _estimate_rounding_errors(times, self._locator)
         for time, tolerance in zip(times, tolerances, strict=True):
             if not start - tolerance <= time < end:
-                raise IndexError(f"no frame at {time:g} s: this video is played from {start:g} s to before {end:g} s")
+                raise IndexError(
+                    f"no frame at {time:g} s: {self._subject} is played from {start:g} s to before {end:g} s"
+                )
         displayed = np.searchsorted(starts, times, side="right") - 1
         displayed = np.maximum(displayed, 0)  # the first frame may appear a little late
         # A time just before the next frame's start is probably that start, rounded down, so it selects the next frame.

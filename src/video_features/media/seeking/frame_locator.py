@@ -79,6 +79,13 @@ class FrameLocator:
             get_exact_frame_times(track, trusts_packets=not self._is_sequential)  # corrects `track.fps`
         return track.fps
 
+    def find_video_extent(self) -> tuple[Fraction, Fraction]:
+        """Return the start and the end of the whole video, for an error. `times` may end with the segment."""
+        times, track = self.times, self._track
+        if isinstance(track, VideoFileTrack) and self._segment.ends_by(times.end):
+            times = get_exact_frame_times(track).times
+        return times.starts[0], times.end
+
     def fall_back_to_sequential(self, mismatch: FrameMismatchError) -> None:
         """Count the frames again by decoding them, and stop seeking. Raises `mismatch` if that was already done."""
         if self._is_sequential:
