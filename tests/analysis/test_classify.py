@@ -180,7 +180,7 @@ def test_keyframe_gets_the_label_at_its_own_time():
     ("header", "path", "labels", "expected"),
     [
         ("video_id", "v{}", ("0", "1"), [0, 1]),
-        ("path", "C:\\data\\v{}.mp4", ("1.1", "1.10"), ["1.1", "1.10"]),
+        ("path", "C:\\v{}.mp4", ("1.1", "1.10"), ["1.1", "1.10"]),
         ("path", "v{}.mp4", ("Körper", "Fuß"), ["Körper", "Fuß"]),
     ],
 )

@@ -95,8 +95,19 @@ def test_errors_name_a_call_that_works() -> None:
         load_features("out", video=3)
 
 
+def test_no_folder_may_contradict_a_match_by_the_end() -> None:
+    Path("videos/mouse1/day").mkdir(parents=True)
+    shutil.move("videos/a.mp4", "videos/mouse1/day/top.mp4")
+    save("videos/mouse1/day/top.mp4")
+    for name in ("top.mp4", "mouse1/day/top.mp4", "/nas/raw/mouse1/day/top.mp4", "/nas/day/top.mp4", r"D:\top.mp4"):
+        assert len(load_features("out", video=name)) == 10
+    for name in ("night/top.mp4", "rat/day/top.mp4", "/nas/night/top.mp4", r"D:\mouse2\day\top.mp4"):
+        with pytest.raises(OutputError):
+            load_features("out", video=name)
+
+
 def test_match_by_the_end_of_a_path_is_reported_as_a_guess(caplog: pytest.LogCaptureFixture) -> None:
     save("videos/x/a.mp4")
-    assert len(load_features("out", video="elsewhere/a.mp4")) == 11
+    assert len(load_features("out", video="/elsewhere/x/a.mp4")) == 11
     (warning,) = [message for message in caplog.messages if message.startswith("guessing")]
-    assert f"elsewhere/a.mp4 gets the features of {Path('videos/x/a.mp4').absolute()}" in warning
+    assert f"/elsewhere/x/a.mp4 gets the features of {Path('videos/x/a.mp4').absolute()}" in warning

@@ -177,7 +177,7 @@ class RootListing:
         known_files += filter(None, tails.values())  # a tail may be a folder of frames
         by_absolute_path = {str(absolute_path(file)): file for file in known_files}
         videos = [describe_file(path) for path in sorted(by_absolute_path)]
-        matches = VideoNames(videos).match_all(names.values())
+        matches = VideoNames(videos, str(absolute_path(self._root))).match_all(names.values())
         moves = []
         for path, tail in tails.items():
             name = names[path]

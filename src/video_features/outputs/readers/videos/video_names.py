@@ -10,10 +10,12 @@ The first matching rule decides. For a video at `/data/day1/a.mp4` with the outp
     a WebDataset key             a, for 0.tar/a.video.mp4
     a path of another machine    D:\\archive\\day1\\a.mp4, by the longest common end
 
-If the path exists and holds a different file, it never matches by name. `D:\\day2\\a.mp4` does not match the video
-above if `day2` is a folder of other videos, if a file `/data/day2/a.mp4` exists, or if the same table also has
-`D:\\day1\\a.mp4`. `train/a.mp4` never matches `val/a.mp4`. A member of an archive also matches the paths that it would
-have after unpacking.
+If the path exists and holds a different file, it never matches by name. Nor does a path whose folders contradict the
+video's. All folders of a relative path must agree. An absolute path may start with another machine's mount point, so
+only its last folder must agree. But `D:\\rat2\\day1\\a.mp4` does not match `/data/rat1/day1/a.mp4`, because the
+folders differ only in a number, and neither do paths in different splits. Folders with other names contradict each
+other if the table, the other videos or the disk show that both exist. A member of an archive also matches the paths
+that it would have after unpacking.
 """
 
 from __future__ import annotations
@@ -41,6 +43,7 @@ from ....storage.paths.locations import (
     absolute_path,
     canonical_location,
     display_location,
+    is_absolute_anywhere,
     is_http_url,
     is_remote,
     local_address,
@@ -52,6 +55,9 @@ from .relation import Relation, compare_contents, get_fingerprint
 from .saved_videos import SavedSource, SavedVideo, split_path
 
 SPLIT_NAME = re.compile(r"(train|val|test)(ing|id|idation)?[_-]?(videos?|sets?|splits?|\d*)")
+NUMBER = re.compile(r"\d+")
+DRIVE = re.compile(r"[A-Za-z]:")
+PARENT_INDEX = -2  # of a file's folder, among the parts of its path
 
 VideosByName = dict[str, list[SavedVideo]]
 
@@ -84,10 +90,16 @@ class Match:
 
 
 class VideoNames:
-    """Looks up videos by name. Each lookup table is built when it is first needed."""
+    """Looks up videos by name. Each lookup table is built when it is first needed.
 
-    def __init__(self, videos: Sequence[SavedVideo]) -> None:
+    Args:
+        root: The absolute path of the folder that the user has named as the videos' new location, if any. It replaces
+            the leading folders of a name.
+    """
+
+    def __init__(self, videos: Sequence[SavedVideo], root: str | None = None) -> None:
         self._videos = videos
+        self._root_depth = 0 if root is None else len(_split_name(root))
         self._endings: dict[tuple[int, bool], VideosByName] = {}
         self._key_endings: dict[int, VideosByName] = {}
 
@@ -141,7 +153,7 @@ class VideoNames:
             return self._match_by_name_only(name, paths)
         if videos := self._find_links(fingerprint):  # the same file, reached through a symlink
             return Match(videos)
-        for match in self._iter_matches(name, paths, is_file=True):
+        for match in self._iter_matches(name, paths):
             videos = [video for video in match.videos if _may_be_file(video, fingerprint)]
             if videos:
                 return Match(videos, is_foreign=match.is_foreign, namesake=match.namesake)
@@ -149,7 +161,7 @@ class VideoNames:
 
     def _match_by_name_only(self, name: str, paths: list[str]) -> Match:
         """Return the best match for a name that is not the path of a readable file, so no content can be compared."""
-        for match in self._iter_matches(name, paths, is_file=False):
+        for match in self._iter_matches(name, paths):
             videos = list(match.videos)
             if match.is_foreign:  # only the ends of the paths agree, as for a path from another machine
                 if os.path.isfile(name):  # noqa: PTH113  # another file, which is empty or unreadable
@@ -166,7 +178,23 @@ class VideoNames:
 
     def _is_ruled_out(self, video: SavedVideo, name: str) -> bool:
         """Return whether the folders in a path from another machine show that it means a different video."""
+        paths = [unpacked for path in (video.path, *video.former_paths) for unpacked in list_unpacked_paths(path)]
+        if all(self._has_contradicting_folder(name, path) for path in paths):
+            return True
         return _has_better_file(video, name) or self._is_in_sibling(video, name)
+
+    def _has_contradicting_folder(self, name: str, path: str) -> bool:
+        """Return whether the last folder in which a name and a video's path differ is more than a mount point."""
+        parts, video_parts = _split_name(name), _split_name(path)
+        index = _find_differing_folder(parts, video_parts)
+        if index is None or DRIVE.fullmatch(parts[index]):
+            return False
+        if NUMBER.sub("0", parts[index]) == NUMBER.sub("0", video_parts[index]):  # mouse1 and mouse2
+            return True
+        if len(video_parts) + index < self._root_depth:
+            return False
+        is_absolute = is_absolute_anywhere(name) or name.startswith("~") or URL_PREFIX.match(name)
+        return index == PARENT_INDEX or not is_absolute
 
     def _find_owner_of_key(self, name: str, video: SavedVideo) -> list[SavedVideo]:
         """Return the video `KEY.mp4` if the name `KEY` has matched another file of the same WebDataset sample, or [].
@@ -201,11 +229,11 @@ class VideoNames:
         first = min((video.path for video in links), default=None)
         return [video for video in links if video.path == first]
 
-    def _iter_matches(self, name: str, paths: list[str], *, is_file: bool) -> Iterator[Match]:
+    def _iter_matches(self, name: str, paths: list[str]) -> Iterator[Match]:
         """Yield the result of each rule for matching a name, from the strictest to the loosest. Most are empty.
 
-        `paths` are the absolute forms of `name`, and `is_file` says that `name` is an existing file. A video's output
-        name is the name under which its features are saved. Former names and paths date from before a rename.
+        `paths` are the absolute forms of `name`. A video's output name is the name under which its features are saved.
+        Former names and paths date from before a rename.
         """
         displayed = _normalize(display_location(name))
         yield Match(self._by_output_name.get(displayed, []), is_exact=True)
@@ -232,22 +260,12 @@ class VideoNames:
         yield Match([video for video in self._by_output_name.get(stem, []) if not video.sources])
 
         # For a path from another machine, drop one leading folder at a time.
-        if is_file or not self._is_known_folder(parts):
-            for start in range(1, len(parts)):
-                yield from self._match_ending(parts[start:], is_foreign=True)
+        for start in range(1, len(parts)):
+            yield from self._match_ending(parts[start:], is_foreign=True)
 
     def _match_ending(self, parts: list[str], *, is_foreign: bool = False) -> Iterator[Match]:
         for is_former in (False, True):
             yield Match(self._get_endings(len(parts), is_former).get("/".join(parts), []), is_foreign=is_foreign)
-
-    def _is_known_folder(self, parts: list[str]) -> bool:
-        """Return whether a path's parent folder has extracted videos, but none with this file name.
-
-        If so, the path `day2/a.mp4` means a video that was not extracted, and must not match `day1/a.mp4`.
-        """
-        if len(parts) < 2 or parts[-2] not in self._folder_names:
-            return False
-        return not any(match.videos for match in self._match_ending(parts[-2:]))
 
     def _is_in_sibling(self, video: SavedVideo, name: str) -> bool:
         """Return whether the path `name` lies in the video's dataset, but in a different folder than the video.
@@ -270,16 +288,9 @@ class VideoNames:
         return False
 
     @cached_property
-    def _parents(self) -> set[tuple[str, ...]]:
-        return {tuple(_split_name(path)[:-1]) for video in self._videos for path in list_unpacked_paths(video.path)}
-
-    @cached_property
     def _folders(self) -> set[tuple[str, ...]]:
-        return {parent[: depth + 1] for parent in self._parents for depth in range(len(parent))}
-
-    @cached_property
-    def _folder_names(self) -> set[str]:
-        return {parent[-1] for parent in self._parents if parent}
+        parents = {tuple(_split_name(path)[:-1]) for video in self._videos for path in list_unpacked_paths(video.path)}
+        return {parent[: depth + 1] for parent in parents for depth in range(len(parent))}
 
     @cached_property
     def _by_path(self) -> VideosByName:
