@@ -164,6 +164,37 @@ def test_unique_match_at_any_depth(table: str, root: str, file: str) -> None:
     assert read(table, root) == [(file, None, None)]
 
 
+@pytest.mark.parametrize(
+    ("name", "root"),
+    [("mouse2/top.mp4", "v"), ("/old/rat/top.mp4", "v"), ("/old/top.mp4", "v"), ("mouse2/top.mp4", "v/mouse1")],
+)
+def test_no_match_in_a_contradicting_folder(name: str, root: str) -> None:
+    write_clips("v/mouse1/top.mp4")
+    ((path, _, _),) = read(name, root)
+    assert path.endswith(name)
+
+
+@pytest.mark.parametrize(
+    "mapping",
+    [
+        {"a.mp4": ["Pool", "Water"], "b.mp4": ["Dog"]},
+        {"a": ["Someone cleans a pool", "A machine moves"], "b": ["Barking"]},
+        {"train": {"a.mp4": ["Pool", "Water"]}, "test": {"b.mp4": "Dog"}},
+    ],
+)
+def test_mapping_from_videos_to_captions(mapping: dict[str, object]) -> None:
+    write_clips("v/a.mp4", "v/b.mp4")
+    assert [path for path, _, _ in read(json.dumps(mapping), "v")] == ["v/a.mp4", "v/a.mp4", "v/b.mp4"]
+
+
+@pytest.mark.parametrize(
+    "mapping", [{"train": ["my own clip"]}, {"walking": ["my own clip.mp4"]}, {"videos": ["my own clip"]}]
+)
+def test_names_with_spaces_are_no_captions(mapping: dict[str, object]) -> None:
+    write_clips("v/my own clip.mp4")
+    assert read(json.dumps(mapping), "v") == [("v/my own clip.mp4", None, None)]
+
+
 def test_tie_matches_nothing_and_root_is_listed_once(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

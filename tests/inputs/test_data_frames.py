@@ -252,10 +252,8 @@ def test_table_and_cut_write_decimals_as_numbers(videos):
     ("text", "options", "names"),
     [
         ("a.mp4,1,3", {"header": None}, ["1", "2"]),
-        ("a.mp4,00:00:01,00:00:03", {"header": None}, ["1", "2"]),
         ("1,3,a.mp4", {"header": None}, ["0", "1"]),
         ("path,,\na.mp4,1,3", {}, ["Unnamed: 1", "Unnamed: 2"]),
-        (",,path\n0:01,0:03,a.mp4", {}, ["Unnamed: 0", "Unnamed: 1"]),
     ],
 )
 def test_times_in_unnamed_columns_cause_a_warning_whose_hint_works(text, options, names, caplog):
@@ -263,6 +261,16 @@ def test_times_in_unnamed_columns_cause_a_warning_whose_hint_works(text, options
     assert list_ranges(frame, column_map="start_seconds={},end_seconds={}".format(*names)) == [(1, 3)]
     assert list_ranges(frame) == [(None, None)]
     assert_warnings(get_warnings(caplog), f"ignoring unknown columns: {', '.join(names)}; if they are times")
+
+
+@pytest.mark.parametrize(
+    ("text", "options"), [("a.mp4,00:00:01,00:00:03", {"header": None}), (",,path\n0:01,0:03,a.mp4", {})]
+)
+def test_clock_times_in_unnamed_columns_are_refused_with_a_hint_that_works(text, options):
+    frame = pd.read_csv(io.StringIO(text), **options)
+    with pytest.raises(vf.SettingsError, match="may be where a segment starts and ends") as error:
+        list_ranges(frame)
+    assert list_ranges(frame, column_map=str(error.value).split('"')[1]) == [(1, 3)]
 
 
 def test_times_below_an_empty_header_cell_cause_a_warning(caplog):

@@ -1,4 +1,4 @@
-"""A row whose start equals its end costs only that row, and is reported."""
+"""A row that lacks a time, or whose start equals its end, costs only that row, and is reported."""
 
 from __future__ import annotations
 
@@ -41,6 +41,27 @@ def test_only_the_empty_row_fails(kind: str, caplog: pytest.LogCaptureFixture) -
         "failed",
         "skipped",
     ]
+
+
+@pytest.mark.parametrize(
+    ("header", "times"),
+    [
+        ("start,end", "0.3,NA"),
+        ("start,end", "NaN,0.3"),
+        ("start,end", "NA,NA"),
+        ("start,end", "-,"),
+        ("start,duration", "0.3,null"),
+    ],
+)
+def test_missing_time_fails_its_row(header: str, times: str, caplog: pytest.LogCaptureFixture) -> None:
+    Path("t.csv").write_text(f"path,{header}\na.mp4,0,0.2\na.mp4,{times}\na.mp4,0.4,\n")
+    videos = read_list("t.csv")
+    assert_warnings(get_warnings(caplog), "cannot use 1 row with a missing time, such as line 3")
+    read_segment_table("t.csv").save("saved.csv")
+    for results in (extract_colour(videos), cut("t.csv", output="clips"), cut("saved.csv", output="again")):
+        assert [result.status for result in results] == ["done", "failed", "done"]
+        assert "a time is missing" in results[1].reason
+    assert read_list("t.csv", precut=True) == [Video("a.mp4")] * 3
 
 
 def test_dry_run_status_and_retry_report_the_row() -> None:

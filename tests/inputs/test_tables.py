@@ -215,10 +215,10 @@ def test_json_on_one_line_has_no_length_limit(tmp_path: Path) -> None:
         ("path,start,end,narration_timestamp,score\na.mp4,1,2,7,0.5\n", ""),
         ("path,width,height,fps\na.mp4,720,1280,25\n", ""),
         ("path,duration\na.mp4,5\n", ""),
-        ("path,start,end\na.mp4,,2\na.mp4,NaN,3\n", "line 2: start is empty, perhaps a missing annotation; all such"),
-        ("path,start,duration\na.mp4,NaN,3\n", "line 2: start is NaN, perhaps a missing annotation; all such rows"),
+        ("path,start,end\na.mp4,,2\na.mp4,,3\n", "line 2: start is empty, perhaps a missing annotation; all such"),
+        ("path,start,duration\na.mp4,NaN,3\n", "a missing time, such as line 2, whose start is NaN"),
         ('{"path": "a.mp4", "start": 1, "end": 2}\n{"path": "a.mp4", "end": 2}', "line 2, item 1: start is empty"),
-        ("path,start,end\na.mp4,1,NaN\n", "all such rows extend to the end of the video"),
+        ("path,start,end\na.mp4,1,NaN\n", "to read to the end of a video, leave the end empty"),
         ('{"path": "a.mp4", "chapters": [{"start_time": 0, "end_time": 1}]}', "ignoring the time ranges nested"),
         *(
             (f"path,{names}\na.mp4,1,2\nb.mp4,1,3\n", f"ignoring unknown columns: {names.replace(',', ', ')}")

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+import shutil
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from support.media.media_files import gray_frames, write_video
-from video_features import SettingsError, cut, read_list
+from video_features import SettingsError, cut, plan, read_list
 
 Range = tuple[float | None, float | None]
 
@@ -32,6 +33,20 @@ def cut_ranges(output: str, **options: Any) -> list[Range]:
 
 def list_suggested_maps(error: pytest.ExceptionInfo[SettingsError]) -> list[str]:
     return re.findall(r'column_map="([^"]*)"', str(error.value))
+
+
+def list_ranges(**options: Any) -> list[Range]:
+    return [(video.start_seconds, video.end_seconds) for video in read_list("table", **options)]
+
+
+def refuse_in_both(**options: Any) -> list[str]:
+    """Check that `extract` and `cut` refuse the table alike, and return the maps that they suggest."""
+    with pytest.raises(SettingsError) as of_extract:
+        read_list("table", **options)
+    with pytest.raises(SettingsError) as of_cut:
+        cut_ranges("clips", **options)
+    assert str(of_extract.value) == str(of_cut.value)
+    return list_suggested_maps(of_cut)
 
 
 @pytest.mark.parametrize(
@@ -68,6 +83,7 @@ def test_open_end_does_not_reverse_the_suggested_map(open_end: str) -> None:
         ("video,start,end,rank\na.mp4,1,2,3", (1, 2)),
         (",video,end\n0,a.mp4,1", (None, 1)),
         ("video,participant,trial\na.mp4,1,2", (None, None)),
+        ("video,start_year,label\na.mp4,1999,2", (None, None)),
     ],
 )
 def test_other_numbers_are_no_times(text: str, expected: Range) -> None:
@@ -84,6 +100,61 @@ def test_other_numbers_are_no_times(text: str, expected: Range) -> None:
         "video,st,duration\na.mp4,0.4,0.8",
         "video,pos,duration_ms\na.mp4,0.4,800",
         "video,label_start,label_end\na.mp4,0.4,1.2",
+    ],
+)
+def test_extract_and_cut_give_no_whole_video_for_a_row_with_times(text: str) -> None:
+    Path("table").write_text(text)
+    with_times, without_times = refuse_in_both()
+    assert cut_ranges("ranges", column_map=with_times) == [read_range(column_map=with_times)] == [(0.4, 1.2)]
+    assert cut_ranges("whole", column_map=without_times) == cut_ranges("precut", precut=True) == [(0, 2)]
+    assert read_range(column_map=without_times) == read_range(precut=True) == (None, None)
+
+
+def test_whole_numbers_may_be_times_if_a_video_has_several() -> None:
+    shutil.copy("a.mp4", "b.mp4")
+    Path("table").write_text("video,a,b,text\na.mp4,0,1,Hi\na.mp4,0,1,Hello\nb.mp4,1,2,Bye")
+    assert (list_ranges(), cut_ranges("whole")) == (3 * [(None, None)], 3 * [(0, 2)])
+    Path("table").write_text("video,a,b\na.mp4,0,1\n" + 30 * "b.mp4,0,1\n" + "a.mp4,1,2")
+    with_times, _ = refuse_in_both()
+    assert list_ranges(column_map=with_times) == 31 * [(0, 1)] + [(1, 2)]
+
+
+@pytest.mark.parametrize(
+    ("text", "options"),
+    [
+        ("video,start,title\na.mp4,0,Intro\na.mp4,1,End", {}),
+        ("video,start_ms\na.mp4,0\na.mp4,1000", {}),
+        ("video,t\na.mp4,0\na.mp4,1", {"column_map": "start_seconds=t"}),
+        ('{"video": "a.mp4", "start": 0}\n{"video": "a.mp4", "start": 1, "title": "End"}', {}),
+    ],
+)
+def test_several_starts_of_a_video_need_ends(text: str, options: dict[str, str]) -> None:
+    Path("table").write_text(text)
+    (to_the_end,) = refuse_in_both(**options)
+    assert cut_ranges("clips", column_map=to_the_end) == [(0, 2), (1, 2)]
+    assert list_ranges(precut=True, **options) == 2 * [(None, None)]
+    with pytest.raises(SettingsError, match="a start, but no end"):
+        plan("a.mp4", "quality", segments="table", **options)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("video,start,caption\na.mp4,1,Rain\na.mp4,1,Drops", [(1, None), (1, None)]),
+        ("video,start\na.mp4,1\nb.mp4,0", [(1, None), (0, None)]),
+        ("video,start,end\na.mp4,0,\na.mp4,1,", [(0, None), (1, None)]),
+        ('{"video": "a.mp4", "start": 0, "end": 1}\n{"video": "a.mp4", "start": 1}', [(0, 1), (1, None)]),
+        ("video,start,end,duration\na.mp4,0,NA,1\na.mp4,1,2,NA", [(0, 1), (1, 2)]),
+    ],
+)
+def test_ends_that_may_be_left_out(text: str, expected: list[Range]) -> None:
+    Path("table").write_text(text)
+    assert list_ranges() == expected
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
         'video,event\na.mp4,"{""st"": 0.4, ""ed"": 1.2}"',
         json.dumps([{"video": "a.mp4", "event": {"st": 0.4, "ed": 1.2}}]),
         json.dumps([{"video": "a.mp4", "events": [{"st": 0.4, "ed": 1.2}]}]),
@@ -91,7 +162,7 @@ def test_other_numbers_are_no_times(text: str, expected: Range) -> None:
         json.dumps([{"video": "a.mp4", "annotations": [{"segment": [0.4, 1.2]}]}]),
     ],
 )
-def test_cut_gives_no_whole_video_for_a_row_with_times(text: str) -> None:
+def test_cut_gives_no_whole_video_for_a_row_with_nested_times(text: str) -> None:
     Path("table").write_text(text)
     with pytest.raises(SettingsError) as error:
         cut_ranges("clips")

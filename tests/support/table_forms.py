@@ -189,9 +189,9 @@ FORMS: dict[str, Form] = {
     # What programs add or leave out.
     "an index from pandas, tabs": text("\tpath\tnote\n0\ta.mp4\t\n1\tb c.mp4\tx\n", FULL_VIDEOS),
     "numbers of rows from R": text(
-        '"path" "start" "end"\n"1" "a.mp4" 1.5 4\n"7" "b c.mp4" NA NA\n', [*ONE, FULL_VIDEOS[1]]
+        '"path" "start" "end"\n"1" "a.mp4" 1.5 4\n"7" "b c.mp4" "" ""\n', [*ONE, FULL_VIDEOS[1]]
     ),
-    "no values": text("path,start,end,id\na.mp4,NA,n/a,NA\nb c.mp4,NaN,null,None\n", FULL_VIDEOS),
+    "no values": text("path,start,end,id\na.mp4,,,NA\nb c.mp4,,,None\n", FULL_VIDEOS),
     "no times, but the length of the video": text("path,start,end,duration\na.mp4,,,60\nb c.mp4,,,9\n", FULL_VIDEOS),
     "labels after spaces": text('path label\na.mp4 3\n"b c.mp4" 4\n', FULL_VIDEOS),
     "a cell like a comment": text("tag,path\n# dog,a.mp4\nx,b c.mp4\n", FULL_VIDEOS),

@@ -20,12 +20,12 @@ from .._utils.printable import PrintableList
 from .._utils.signals import raise_if_stopped, raise_on_interrupt
 from ..errors import MediaError, OutputError, SettingsError, WriteError, escape_unprintable, failure_reason, pluralize
 from ..inputs.scanning.archive_scan import sort_by_archive
-from ..inputs.tasks import Task
+from ..inputs.tasks import Task, explain_empty_range
 from ..media import Identity, identify
 from ..media.containers.ffmpeg_calls import ffmpeg_error_text
 from ..media.encoding.video_encoder import DISK_ERRNOS
 from ..media.timeline.timestamps import DEFAULT_FPS
-from ..media.video_spec import Video
+from ..media.video_spec import Video, create_listed_video, has_empty_range
 from ..messages import Hint, Message, Setting, either, to_message
 from ..outputs.export.text_files import CutOffCaptions
 from ..outputs.readers.videos.video_names import list_stems
@@ -484,6 +484,9 @@ def _create_tasks(rows: Sequence[SegmentRow], suggest: Callable[[str], Hint]) ->
     for index, row in enumerate(rows):
         raise_if_stopped()
         try:
+            listed = create_listed_video(row.path, row.start_seconds, row.end_seconds, None)
+            if has_empty_range(listed):
+                raise explain_empty_range(listed)
             video = Video(row.path, row.start_seconds, row.end_seconds)
             identity = identify_once(video.path)
             if isinstance(identity, Exception):

@@ -52,7 +52,7 @@ def read_rows(
             precut=precut,
             column_map=column_map,
             used_columns=OUTPUT_NAMES,
-            refuses_unread_times=True,
+            refuses_nested_ranges=True,
         )
         rows: Sequence[SegmentRow] = build_segment_table(list(entries), column_map)
     elif column_map:

@@ -10,7 +10,7 @@ from collections import OrderedDict
 from collections.abc import Mapping
 from typing import Any
 
-from ..media.video_spec import Video
+from ..media.video_spec import Video, has_empty_range
 from ..messages import Hint, to_message
 
 log = logging.getLogger(__name__)
@@ -27,7 +27,7 @@ class IgnoredColumnCheck:
 
     def add(self, video: Video, cells: Mapping[str, Any] | None) -> None:
         """Record a table row. Warn once if a previous row has the same video and time range but different cells."""
-        if self._has_warned or not cells or video.is_in_memory:
+        if self._has_warned or not cells or video.is_in_memory or has_empty_range(video):
             return
         earlier_cells = self._rows.setdefault((video.path, video.start_seconds, video.end_seconds), cells)
         if len(self._rows) > MAX_REMEMBERED_ROWS:

@@ -368,9 +368,7 @@ def _create_task(
     `folders` are the run's input folders. Symlinks inside them are not resolved in the video's saved path.
     """
     if has_empty_range(video):
-        relation = "is after" if has_reversed_range(video) else "equals"
-        cause = f"{video.shown}: the time range is empty, because its start {relation} its end"
-        return Task(video, index, "", error=MediaError(cause, hints=["correct or remove this row"]))
+        return Task(video, index, "", error=explain_empty_range(video))
     try:
         identity = identify(
             video.source, array_name=video.id or "array", get_address=addresses.get, hashes_memory=run.writes_files
@@ -384,6 +382,12 @@ def _create_task(
         return Task(video, index, name, identity)
     except Exception as error:  # any error fails this video only
         return Task(video, index, "", error=error)
+
+
+def explain_empty_range(video: Video) -> MediaError:
+    """Return the error of a table's row that has no usable time range."""
+    reason = "its start is after its end" if has_reversed_range(video) else "a time is missing, or both are equal"
+    return MediaError(f"{video.shown}: the time range is empty, because {reason}", hints=["correct or remove this row"])
 
 
 def get_output_name(video: Video, identity: Identity, input_root: Location | None) -> str:

@@ -85,10 +85,10 @@ from .tables.path_resolution import (
     suggest_pattern,
 )
 from .tables.precut import PrecutDetector, Verdict, may_be_precut
-from .tables.row_times import PRECUT_HINT, TIME_ROLES, RowTimeParser
+from .tables.row_times import PRECUT_HINT, TIME_ROLES, RowTimeParser, find_missing_time
 from .tables.table_readers import read_text_rows, read_workbook_rows
 from .tables.table_summary import OUTPUT_NAMES, TableSummary, UsedColumns
-from .tables.unread_times import check_no_unread_times
+from .tables.unread_times import OneRangePerVideo, check_no_nested_times, check_no_unread_times, require_one_start
 
 log = logging.getLogger(__name__)
 
@@ -143,9 +143,9 @@ def read_list(
     """Read videos from a list of paths or a table: CSV with any common delimiter, JSON (Lines), Parquet, .xlsx or EDL.
 
     A label file (SRT, WebVTT, Audacity, PySceneDetect) provides the segments of the video with the same stem. A row
-    that does not end after its start causes a warning, and `extract` fails only that row. A LeRobot dataset gives one
-    video per episode and camera, among which the `pattern` of `extract` selects. The columns that were used are logged
-    at the level INFO.
+    that does not end after its start, or has a time such as `NA`, causes a warning, and `extract` fails only that row.
+    A LeRobot dataset gives one video per episode and camera, among which the `pattern` of `extract` selects. The
+    columns that were used are logged at the level INFO.
 
     Args:
         file: The path or URL of the list or of a LeRobot dataset's folder, or `-` for standard input. A pandas or
@@ -242,13 +242,13 @@ def iter_annotated_videos(
     named_columns: Collection[str] = (),
     used_columns: UsedColumns | None = None,
     *,
-    refuses_unread_times: bool = False,
+    refuses_nested_ranges: bool = False,
 ) -> Iterator[tuple[Video, TableRow]]:
     """Yield each row's video, and the row without the cells that hold its path and times.
 
     Columns keep their names, except that `True Label` becomes `true_label` if `named_columns` has only that spelling.
-    `used_columns` are logged along with the columns of the videos and times. With `refuses_unread_times`, a row that
-    may have times never stands for its whole video.
+    `used_columns` are logged along with the columns of the videos and times. With `refuses_nested_ranges`, a row that
+    lists time ranges in a cell never stands for its whole video.
     """
     name = name_table(file)
     if not name.strip():
@@ -262,7 +262,7 @@ def iter_annotated_videos(
         column_map=column_map,
         named_columns=named_columns,
         used_columns=used_columns,
-        refuses_unread_times=refuses_unread_times,
+        refuses_nested_ranges=refuses_nested_ranges,
     )
     named = {column.casefold() for column in named_columns}
     for entry in _read_entries(name, reader, display_location(name)):
@@ -375,8 +375,8 @@ class _ListReader:
 
     Args:
         needs_times: Whether the table is only used for its time ranges, as with `--segments`.
-        refuses_unread_times: Whether it is an error if a table without known times has nested ranges, or unknown
-            columns that may be a range. Otherwise, its videos are read whole, as for ActivityNet's published features.
+        refuses_nested_ranges: Whether it is an error if a table without known times has nested ranges. Otherwise, its
+            videos are read whole, as for ActivityNet's published features.
         allow_names: Whether to accept a video's name or ID in place of a path, because the file will not be opened.
         named_columns: The columns that the command's options name, in any letter case. They are not unknown.
         pattern: Selects among the videos of a LeRobot dataset.
@@ -389,7 +389,7 @@ class _ListReader:
         source_fps: float | None,
         *,
         needs_times: bool = False,
-        refuses_unread_times: bool = False,
+        refuses_nested_ranges: bool = False,
         allow_names: bool = False,
         precut: bool | None = None,
         uses_columns: bool = False,
@@ -407,7 +407,7 @@ class _ListReader:
         self.column_map = parse_column_map(column_map)
         self._uses_columns = uses_columns
         self._needs_times = needs_times
-        self._refuses_unread_times = refuses_unread_times and not precut
+        self._refuses_nested_ranges = refuses_nested_ranges and not precut
         self._allow_names = allow_names
         self._labeled_video = ""  # the video that a label file belongs to
         self._root = None if video_root is None else VideoRoot(os.fspath(video_root))
@@ -422,6 +422,8 @@ class _ListReader:
             )
         self._nested: NestedRanges | None = None
         self._reported_nested_columns: set[str] = set()
+        self._range_check: OneRangePerVideo | None = None  # for the current columns
+        self._first_ranges: dict[str, list[str]] = {}
         self.summary = TableSummary("standard input" if file == "-" else display_location(file), used_columns or {})
         where = escape_unprintable(file)
         # The cache makes each distinct warning appear only once.
@@ -473,16 +475,23 @@ class _ListReader:
             self._warn(Message("no row leads to a video or a folder of frames", hints=[hint]))
 
     def _report_empty_ranges(self, entries: Iterator[_Entry]) -> Iterator[_Entry]:
-        """Yield the entries unchanged, and then warn about those that do not end after their start."""
+        """Yield the entries unchanged, and then warn about those that lack a time or do not end after their start."""
         count, first_place = 0, ""
         reversed_places = []
+        missing_places = []
         for entry in entries:
-            if has_reversed_range(entry.video):
+            if has_empty_range(entry.video) and (column := find_missing_time(entry.row, entry.columns)):
+                missing_places.append(f"{entry.row.place}, whose {column} is {cell_text(entry.row.cells[column])}")
+            elif has_reversed_range(entry.video):
                 reversed_places.append(entry.row.place)
             elif has_empty_range(entry.video):
                 count += 1
                 first_place = first_place or entry.row.place
             yield entry
+        if missing_places:
+            rows = pluralize(len(missing_places), "row")
+            cause = f"cannot use {rows} with a missing time, such as {missing_places[0]}"
+            self._warn(to_message(cause, hints=["to read to the end of a video, leave the end empty"]))
         if count:
             self._warn(f"cannot use {pluralize(count, 'row')} whose start equals the end, such as {first_place}")
         if reversed_places:
@@ -572,7 +581,9 @@ class _ListReader:
         # JSON objects may differ in their keys.
         for (names, _), group in groupby(rows, key=lambda row: (tuple(row.cells), row.ignored)):
             sample_size = 1 if len(names) == 1 else SAMPLE_ROWS  # a plain list is streamed without delay
-            yield from self._parse_group(group, sample_size)
+            entries = self._parse_group(group, sample_size)
+            yield from list(islice(entries, sample_size))  # a streamed list starts no work if its first rows conflict
+            yield from entries
         self.summary.log(num_empty=0 if self._nested is None else self._nested.num_empty)
         self._times.warn_about_all_rows()
 
@@ -612,6 +623,8 @@ class _ListReader:
                     self._times.detect_decimal_commas(sample, columns)
                     self._add_to_summary(row, columns)
                 video = self._to_video(columns, row)
+                if self._range_check is not None:
+                    self._range_check.check(video.path, row.cells, self._first_ranges)
             except ColumnError as error:
                 message = error.explain(row.cells, self.column_map)
                 if "path" in error.keys and len(row.cells) > 1 and not self.fields and not self._needs_times:
@@ -626,10 +639,10 @@ class _ListReader:
         """Warn that whole videos are read, or raise SettingsError if the command needs the ranges."""
         self._reported_nested_columns.add(column)
         hints = [suggest_ranges(column, row.cells[column], self.column_map)]
-        if self._refuses_unread_times:
+        if self._refuses_nested_ranges:
             without_times = ColumnMap(tuple({**self.column_map, **dict.fromkeys(TIME_KEYS, "")}.items()))
             hints.append(Hint("for whole videos, give {column_map}", column_map=without_times))
-        if self._needs_times or self._refuses_unread_times:
+        if self._needs_times or self._refuses_nested_ranges:
             raise SettingsError(f"the time ranges are nested in {column!r}", hints=hints)
         self._warn(to_message(f"ignoring the time ranges nested in {column!r}", hints=hints))
 
@@ -689,6 +702,7 @@ class _ListReader:
         `self.fields` are the column names in a `video_root` pattern. If neither a column nor the pattern names the
         videos, the table describes a single video, which is stored in `_labeled_video`.
         """
+        self._range_check = None
         columns = assign_columns(rows, self.column_map, has_root=self.has_root, fields=self.fields)
         if self._has_row_ids(columns.get("path", ""), rows[0]):
             self.column_map = replace(self.column_map, entries=(*self.column_map.entries, ("path", "")))
@@ -729,6 +743,8 @@ class _ListReader:
         is_end_settled = "end" in columns or "length" in columns or self.column_map.excludes("end")
         if is_start_settled and is_end_settled:
             return columns
+        if "start" in columns and not self._precut:
+            self._range_check = require_one_start(columns["start"], self.column_map)
         if self.column_map.has_times:
             if not is_start_settled and not self._precut:
                 self._warn(Message("{column_map} names no start, so each segment starts at 0 s"))
@@ -744,9 +760,12 @@ class _ListReader:
         has_one_time = "start" in columns or "end" in columns
         if has_one_time and unknown_columns and not self._precut:
             raise explain_unknown_times(rows, columns, unknown_columns, self.column_map)
-        if not has_one_time and self._refuses_unread_times:
-            named = [name for name in rows[0] if name.casefold() in self._named_columns]
-            check_no_unread_times(rows, unknown_columns, [*columns.values(), *named], self.column_map)
+        if not has_one_time and not self._precut and not self._uses_columns:
+            unused = [name for name in rows[0] if name not in columns.values()]
+            unused = [name for name in unused if name.casefold() not in self._named_columns]
+            self._range_check = check_no_unread_times(rows, unused, unknown_columns, self.column_map)
+            if self._refuses_nested_ranges:
+                check_no_nested_times(rows, unused, self.column_map)
         if "start" in columns and not self._precut:  # files that are already cut need no end
             hints = [PRECUT_HINT] if self._precut is None else []
             self._warn(

@@ -10,11 +10,14 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import SettingsError, short_repr
+from ...outputs.readers.videos.video_names import SPLIT_NAME
 from ...settings.column_map import ColumnMap
-from .cells import NumberedLines, TableRow, cell_text, has_media_suffix
+from .cells import NumberedLines, TableRow, cell_text, has_media_suffix, looks_like_path
 from .columns import column_role, column_words, flatten_known_cells
 from .label_files import CONVERT_HINT
 from .limits import TOO_DEEP, check_column_count, is_too_deep
+
+MIN_CAPTION_WORDS = 3  # a shorter text may well be the name of a video
 
 
 class _KeyedRow(dict[str, Any]):
@@ -115,6 +118,8 @@ def _find_video_items(value: Any) -> list[Any]:
         return value if any(map(_names_video, value)) else []
     if not isinstance(value, dict):
         return []
+    if _maps_videos_to_captions(value):
+        return _list_caption_rows(value)
     rows = _transpose_columns(value) if any(map(column_role, value)) else [value]
     has_times = any(column_role(key) in ("start", "end") for key in value)
     if has_times or any(map(_names_video, rows)):
@@ -130,6 +135,30 @@ def _find_video_items(value: Any) -> list[Any]:
     items_by_member = [_find_video_items(member) for member in value.values()]
     _add_times_to_captions(items_by_member)
     return list(chain.from_iterable(items_by_member))
+
+
+def _maps_videos_to_captions(value: dict[str, Any]) -> bool:
+    """Tell `{"a.mp4": "A dog."}` and `{"a": ["A dog runs.", …]}` from lists of videos, as in `{"train": ["a", …]}`."""
+    texts = [text for member in value.values() for text in (member if isinstance(member, list) else [member])]
+    if not texts or not all(isinstance(text, str) for text in texts):
+        return False
+    if all(map(has_media_suffix, value)):
+        return True
+    if any(column_role(key) or not isinstance(member, list) for key, member in value.items()):
+        return False
+    if any(SPLIT_NAME.fullmatch(key.lower()) for key in value) or any(map(looks_like_path, texts)):
+        return False
+    num_sentences = sum(len(text.split()) >= MIN_CAPTION_WORDS for text in texts)
+    return 2 * num_sentences > len(texts)
+
+
+def _list_caption_rows(captions_by_video: dict[str, Any]) -> list[_KeyedRow]:
+    """Return a row for each caption, and for each video without one."""
+    rows = []
+    for video, member in captions_by_video.items():
+        captions = member if isinstance(member, list) else [member]
+        rows += [_KeyedRow(video_id=video, caption=caption) for caption in captions or [None]]
+    return rows
 
 
 def _get_member_lists(value: dict[str, Any]) -> list[list[Any]]:
@@ -156,7 +185,9 @@ def _transpose_columns(value: dict[str, Any]) -> list[dict[str, Any]]:
 
 def _is_json_row(value: Any) -> bool:
     """Return whether a value is an object with cells, rather than a mere container of other objects."""
-    return isinstance(value, dict) and any(not isinstance(cell, dict) for cell in value.values())
+    if not isinstance(value, dict) or all(map(has_media_suffix, value)):  # no cell is named like a video
+        return False
+    return any(not isinstance(cell, dict) for cell in value.values())
 
 
 def _list_names_in_splits(value: dict[str, Any]) -> list[str]:

@@ -48,7 +48,7 @@ class RowTimeParser:
         self._needs_times = needs_times
         # The time roles ("start", "end", "length") found in the rows so far. JSON rows may differ in their keys.
         self._seen_roles: set[str] = set()
-        self._reported_roles: set[str] = set()  # the roles for which a missing value has already caused a warning
+        self._has_reported_empty_start = False
         self._has_decimal_commas = False
         self._negative_starts: list[Decimal] = []
         self._clock_times = _ClockTimeCheck()
@@ -82,7 +82,7 @@ class RowTimeParser:
             fps = parse_cell_fps(row.cells[columns["fps"]]) or self._fps
         times = self._convert_times(cells, columns, row, path, fps, column_map) if cells else {}
         # A label file lists the segments of one video, so a row without times means nothing.
-        if "path" not in columns and is_label_file and not times:
+        if "path" not in columns and is_label_file and not times and not find_missing_time(row, columns):
             raise SettingsError("this row has neither a start nor an end; remove it")
         start, end = times.get("start"), times.get("end")
         if start == end == NO_TIME and self._precut is None:
@@ -92,6 +92,9 @@ class RowTimeParser:
                 end = start + times["length"]
             elif "end" not in columns:  # if both the start and the end are empty, the row means the entire video
                 end = times["length"]
+        if find_missing_time(row, columns):  # an empty range fails this row alone, also after the table is saved
+            known = max(Decimal(0), times.get("start", times.get("end", Decimal(0))))
+            return float(known), float(known)
         self._check_missing_times(row, columns, start, end)
         ends_after_zero = start != NO_TIME if end is None else end > 0
         if start is not None and start < 0 and ends_after_zero:
@@ -122,34 +125,21 @@ class RowTimeParser:
     def _check_missing_times(
         self, row: TableRow, columns: dict[str, str], start: Decimal | None, end: Decimal | None
     ) -> None:
-        """Warn if a row's missing start or end may be a mistake. An empty end is fine: it means the video's end.
+        """Warn if a row's empty start may be a mistake. An empty end is fine: it means the video's end.
 
-        `columns` maps roles, such as "start", to column names. A missing time is reported once per role, and only if
-        some row has had a column for that role.
+        `columns` maps roles, such as "start", to column names. An empty start is reported once, and only if some row
+        has had a column for it.
         """
         self._seen_roles |= TIME_ROLES & columns.keys()
         if self._needs_times and not self._seen_roles:
             if len(row.cells) > 1:  # a table, not a plain list of paths
                 raise ColumnError(f"no start or end column; if there is none, {CONVERT_HINT}")
             self._warn("it has no times, so each video is one segment")
-        unreported = self._seen_roles - self._reported_roles
-        if start is None and "start" in unreported:
-            is_required = end is not None or self._needs_times
-            self._report_missing_time(row, columns, "start", "start at 0 s", allow_empty=not is_required)
-        if end is None and "end" in unreported:
-            self._report_missing_time(row, columns, "end", "extend to the end of the video", allow_empty=True)
-
-    def _report_missing_time(
-        self, row: TableRow, columns: dict[str, str], role: str, consequence: str, *, allow_empty: bool
-    ) -> None:
-        """Warn about a time cell that holds a marker such as `NA`. Without `allow_empty`, an empty cell also warns."""
-        name = columns.get(role, role)
-        text = cell_text(row.cells.get(name))
-        if allow_empty and not text:
-            return
-        self._reported_roles.add(role)
-        cause = f"{name} is {text or 'empty'}, perhaps a missing annotation"
-        self._warn(f"{row.place}: {cause}; all such rows {consequence}")
+        lacks_start = start is None and "start" in self._seen_roles and (end is not None or self._needs_times)
+        if lacks_start and not self._has_reported_empty_start:
+            self._has_reported_empty_start = True
+            name = columns.get("start", "start")
+            self._warn(f"{row.place}: {name} is empty, perhaps a missing annotation; all such rows start at 0 s")
 
     def _to_seconds(self, name: str, cell: Any, fps: Decimal | None, column_map: ColumnMap) -> Decimal:
         unit = column_map.units.get(name) or column_unit(name)
@@ -188,6 +178,17 @@ def _uses_decimal_commas(rows: list[TableRow], columns: dict[str, str]) -> bool:
         return False
     time_columns = [name for role, name in columns.items() if role in TIME_ROLES]
     return any(re.search(r"\d,\d", cell_text(row.cells[name])) for row in rows for name in time_columns)
+
+
+def find_missing_time(row: TableRow, columns: dict[str, str]) -> str | None:
+    """Return the column in which a row has a marker such as `NA` in place of a time that it needs."""
+    has_value = {role: bool(cell_value(row.cells[name])) for role, name in columns.items() if role in TIME_ROLES}
+    has_end = has_value.get("end") or has_value.get("length")
+    for role in has_value:
+        is_marker = not has_value[role] and cell_text(row.cells[columns[role]])
+        if is_marker and (role == "start" or not has_end):
+            return columns[role]
+    return None
 
 
 def _get_time_cells(row: TableRow, columns: dict[str, str]) -> dict[str, Any]:

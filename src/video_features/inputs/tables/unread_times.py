@@ -1,10 +1,12 @@
-"""Finds time ranges in a table that has no recognized time, for commands that must not read whole videos instead.
+"""Refuses tables whose rows would stand for more of a video than they mean.
 
 st, duration              a range, by the names
 label_start, label_end    a range, by the names
 a = 0.4, b = 1.2          may be a range, because the second number is greater
 a = 3.8, b = 0.6          no range
 aspect_ratio, resolution  no range, by the names
+season = 1, episode = 2   whole numbers: may be a range only if they differ between the rows of one video
+start                     lacks its end, if it differs between the rows of one video
 """
 
 from __future__ import annotations
@@ -13,6 +15,8 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
+from ...errors import SettingsError
+from ...messages import Hint
 from ...settings.column_map import ColumnMap, Meaning
 from .cells import cell_value, parse_time_pair, try_parse_time
 from .columns import (
@@ -30,6 +34,7 @@ from .nested_ranges import KEYS_BY_MEANING, list_ranges
 
 type Rows = Sequence[Mapping[str, Any]]
 
+WITHOUT_TIMES = {"start_seconds": "", "end_seconds": ""}
 LIKELY_START_WORDS = (START_WORDS - VAGUE_WORDS) | {"st", "beg", "bgn"}
 LIKELY_END_WORDS = (END_WORDS - VAGUE_WORDS) | {"ed", "et"}
 MEASURE_WORDS = {
@@ -38,22 +43,65 @@ MEASURE_WORDS = {
 }
 
 
-def check_no_unread_times(rows: Rows, unknown: Collection[str], used: Collection[str], column_map: ColumnMap) -> None:
-    """Raise SettingsError if columns, or the fields of objects in a column, may be a time range.
+class OneRangePerVideo:
+    """For columns that are safe to read as they are only if each video has a single value in them."""
+
+    def __init__(self, columns: Collection[str], error: SettingsError) -> None:
+        self._columns = columns
+        self._error = error
+
+    def check(self, path: str, cells: Mapping[str, Any], seen: dict[str, list[str]]) -> None:
+        """Raise the error if `seen`, which maps each video to its first values, has other values for this video."""
+        values = [cell_value(cells[name]) for name in self._columns]
+        if seen.setdefault(path, values) != values:
+            raise self._error
+
+
+def require_one_start(column: str, column_map: ColumnMap) -> OneRangePerVideo:
+    """Return the check for a table that has starts, but no ends."""
+    to_end = {**column_map, "end_seconds": ""}
+    if not column_map.has_times:
+        to_end = {**_build_entries(start=column), **to_end}
+    hints: list[str | Hint] = [
+        "add a column with the ends",
+        Hint(
+            "if each row extends to the end of its video, give {column_map}",
+            column_map=ColumnMap(tuple(to_end.items())),
+        ),
+    ]
+    return OneRangePerVideo([column], SettingsError("several rows of this video have a start, but no end", hints=hints))
+
+
+def check_no_unread_times(
+    rows: Rows, names: Sequence[str], unknown: Collection[str], column_map: ColumnMap
+) -> OneRangePerVideo | None:
+    """Raise SettingsError if columns are likely a time range. If that depends on further rows, return their check.
 
     Args:
+        names: The columns that have no other purpose.
         unknown: The unknown columns that hold only numbers or ranges.
-        used: The columns that have another purpose.
     """
-    names = [name for name in rows[0] if name not in used]
-    without_times = {"start_seconds": "", "end_seconds": ""}
-    if times := _find_range(rows, names, unknown):
-        raise explain_possible_range(times, without_times, column_map)
+    times = _find_range(rows, names, unknown)
+    if not times:
+        return None
+    error = explain_possible_range(times, WITHOUT_TIMES, column_map)
+    columns = list(times.values())
+    cells = [cell_value(row[name]) for row in rows for name in columns]
+    has_only_integers = all(cell.isdigit() for cell in cells if cell)
+    bounds = list(filter(_is_named_as_bound, columns))
+    is_named_as_range = len(bounds) == 2 or any(map(may_hold_times, bounds))  # but not `start_year` alone
+    if is_named_as_range or not has_only_integers:
+        raise error
+    return OneRangePerVideo(columns, error)
+
+
+def check_no_nested_times(rows: Rows, names: Sequence[str], column_map: ColumnMap) -> None:
+    """Raise SettingsError if the fields of objects in one of the columns `names` may be a time range."""
     for name in names:
         objects = [item for row in rows for item in list_ranges(row[name]) or [] if isinstance(item, dict)]
         fields = [field for field in objects[0] if isinstance(field, str)] if objects else []
         if times := _find_range(objects, fields, unknown=()):
-            raise explain_possible_range({"ranges": name, **times}, without_times, column_map)
+            raise explain_possible_range({"ranges": name, **times}, WITHOUT_TIMES, column_map)
 
 
 def _find_range(rows: Rows, names: Sequence[str], unknown: Collection[str]) -> dict[str, str]:
