@@ -205,7 +205,8 @@ def test_wrong_usage_is_explained_with_status_2(arguments: list[str], message: s
 
 def test_dry_run_prints_shapes_and_writes_nothing(video: Path, tmp_path: Path, bikes: Path) -> None:
     missing, output = tmp_path / "missing.mp4", tmp_path / "out"
-    result = invoke("extract", "r21d,clip", bikes, video, missing, "--fps", 5, "--dry-run", "--output", output)
+    options = ["--fps", 5, "--r21d.tail", "drop", "--dry-run", "--output", output]
+    result = invoke("extract", "r21d,clip", bikes, video, missing, *options)
     assert result.exit_code == 1 and not output.exists()
     assert result.stdout.splitlines() == [
         f"{bikes}: 10.00 s at 25 fps",

@@ -65,7 +65,7 @@ def test_each_embedding_depends_only_on_its_clip(
 @pytest.mark.slow
 def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     video = write_video(tmp_path / "short.mp4", gray_frames(10))
-    (outcome,) = extract(video, "r21d", weights=synthetic_checkpoint("r21d", R18), output=tmp_path / "out")
+    (outcome,) = extract(video, "r21d", weights=synthetic_checkpoint("r21d", R18), output=tmp_path / "out", tail="drop")
     assert outcome.status == "failed" and outcome.files == ()
     assert outcome.reason == (
         f"{video}: too short for r21d: 10 frames, and one embedding needs at least 16 frames; "
@@ -73,9 +73,11 @@ def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_c
         'r21d={"extraction_total": 16}, in place of a frame rate, gives one clip'
     )
     assert not list((tmp_path / "out").rglob("*.npy"))
-    (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), fps=10, stack_size=13)
+    (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), fps=10, stack_size=13, tail="drop")
     assert "too short for s3d: 4 frames at 10 fps, and one embedding needs at least 13" in outcome.reason
-    (outcome,) = extract(video, "i3d", streams="rgb", weights=synthetic_checkpoint("i3d", "i3d_rgb"), stack_size=11)
+    (outcome,) = extract(
+        video, "i3d", streams="rgb", weights=synthetic_checkpoint("i3d", "i3d_rgb"), stack_size=11, tail="drop"
+    )
     assert "10 frames, and one embedding needs at least 11" in outcome.reason
 
 
@@ -228,7 +230,7 @@ def test_s3d_samples_25_fps_unless_null(
     tmp_path: Path, synthetic_checkpoint: CheckpointFactory, fps: str, count: int
 ) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(15), fps=Fraction(50))
-    (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), stack_size=13, fps=fps)
+    (outcome,) = extract(video, "s3d", weights=synthetic_checkpoint("s3d", "s3d"), stack_size=13, fps=fps, tail="drop")
     if count:
         assert outcome.features is not None and len(outcome.features) == count
     else:

@@ -18,7 +18,7 @@ from torchvision.models import get_model_weights, list_models, video
 
 from support.media.media_files import write_video
 from support.running import extract_all, extract_as_planned
-from video_features import MediaError, load
+from video_features import load
 from video_features.cli import reference as reference_cli
 from video_features.extraction import WithHead
 from video_features.model_info.trained_inputs import get_effective_settings, get_trained_rate, may_have_dropped_tail
@@ -229,9 +229,8 @@ def test_rate_is_measured_if_the_header_gives_only_a_time_base(settings, tmp_pat
     assert read_clips(load("r21d", **settings).extract(path).embeddings)[0] == [0, 2, 4, 6]
 
 
-def test_video_with_fewer_frames_than_a_clip_fails(settings) -> None:
-    with pytest.raises(MediaError, match="3 frames, and one embedding needs at least 4"):
-        load("r21d", **settings).extract(make_frames(3), source_fps=60)
+def test_video_with_fewer_frames_than_a_clip_gives_all_of_them(sample) -> None:
+    assert sample(3, 60) == [[0, 1, 2, 2]]
 
 
 def test_reference_class_takes_every_frame(settings, tmp_path: Path) -> None:

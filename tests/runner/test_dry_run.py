@@ -88,7 +88,7 @@ def test_embedding_shapes_are_known_without_weights(
 def test_plan_is_lazy_validates_eagerly_and_reports_failures(tmp_path: Path) -> None:
     with pytest.raises(SettingsError, match="unknown setting of r21d 'stack'"):
         plan("a.mp4", "r21d", stack=3)
-    plans = plan([tmp_path / "a.mp4", tmp_path / "b.mp4"], "r21d")
+    plans = plan([tmp_path / "a.mp4", tmp_path / "b.mp4"], "r21d", tail="drop")
     write_video(tmp_path / "a.mp4", gray_frames(15))  # `plan` looks for the file only now
     first, second = plans
     assert first.shapes == {} and first.frames == {"r21d": 15}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, TypedDict, Unpack
@@ -378,10 +378,19 @@ class Stream:
             return
         self.check_memory(self.frames_per_embedding, preprocessed.nbytes)
 
-    def cycled(self, frames: int) -> int:
-        """Return how many of the last frames `tail="cycle"` repeats to fill a last window."""
+    @property
+    def _frame_window(self) -> Window:
+        """The window over frames that gives the same clips as the chain of streams."""
         step = math.prod(stream.window.step for stream in self.chain())
-        return Window(self.frames_per_embedding, step, self.window.tail).cycled(frames)
+        return replace(self.window, size=self.frames_per_embedding, step=step)
+
+    def cycled(self, frames: int) -> int:
+        """Return how many of the last frames are looped to fill a last window."""
+        return self._frame_window.cycled(frames)
+
+    def fills_short(self, frames: int) -> bool:
+        """Return whether this many frames are fewer than a clip, and are repeated to give one."""
+        return self._frame_window.fills_short(frames)
 
     def count_embeddings(self, items: int) -> int:
         """Return the number of embeddings for this many frames or audio windows.
@@ -390,9 +399,9 @@ class Stream:
         """
         if self.join is not None:  # the time steps depend on the model's outputs
             return min(items, 1)
-        # With tail="cycle", this many leftover frames are repeated until they fill one more window.
+        # This many leftover frames are looped until they fill one more window. The repeats give no time steps.
         num_leftover = self.cycled(items)
-        if num_leftover:
+        if num_leftover and self.steps is None:
             items += self.frames_per_embedding - num_leftover
         # The outputs of each stream are the items of the next, as optical flow is for I3D.
         for stream in self.chain():

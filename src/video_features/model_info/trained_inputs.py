@@ -113,10 +113,26 @@ def may_gain_final_clip(feature: str, settings: Mapping[str, Any], source_fps: f
     size, step = settings.get("stack_size"), settings.get("step_size")
     if not (size and step and source_fps):
         return True
-    if settings.get("extraction_fps") and settings.get("frame_step") is None:
-        num_frames = math.floor(seconds * settings["extraction_fps"] + 0.5)  # as FFmpeg's fps filter counts
-    else:
-        frame_step = get_effective_settings(feature, settings, source_fps).get("frame_step") or 1
-        num_frames = math.ceil(round(seconds * source_fps) / frame_step)
+    num_frames = _count_sampled_frames(get_effective_settings(feature, settings, source_fps), source_fps, seconds)
     size += get_traits(feature).extra_clip_frames
     return bool(step <= size <= num_frames and (num_frames - size) % step > MAX_DROPPED_SHARE * num_frames)
+
+
+def is_shorter_than_clip(feature: str, settings: Mapping[str, Any], source_fps: float | None, seconds: float) -> bool:
+    """Return whether a segment of this duration may get an embedding with `tail="auto"`, and none with "drop"."""
+    size = settings.get("stack_size")
+    if not (size and source_fps):
+        return True
+    if settings.get("streams") != "rgb":
+        size += get_traits(feature).extra_clip_frames
+    if settings.get("frame_step") == AUTO_STEP:  # it takes every frame, if that is needed for one clip
+        settings = {**settings, "frame_step": 1}
+    return bool(_count_sampled_frames(settings, source_fps, seconds) < size)
+
+
+def _count_sampled_frames(settings: Mapping[str, Any], source_fps: float, seconds: float) -> int:
+    fps: float | None = settings.get("extraction_fps")
+    step: int | Fraction | None = settings.get("frame_step")
+    if fps and step is None:
+        return math.floor(seconds * fps + 0.5)  # as FFmpeg's fps filter counts
+    return math.ceil(round(seconds * source_fps) / (step or 1))

@@ -319,9 +319,12 @@ class ClipModel(ModelFamily):
 
     Attributes:
         clip_length: Frames per clip. It is the default of the settings `stack_size` and `step_size`.
+        loops_short_videos: With `tail="auto"`, whether a video that is shorter than a clip is looped to fill it.
+            Otherwise its last frame is repeated.
     """
 
     clip_length: int = _required()
+    loops_short_videos: bool = False
     Settings: ClassVar[type[Any]] = ClipSettings
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
@@ -338,6 +341,8 @@ class ClipModel(ModelFamily):
         settings: ClipSettings = self.settings
         stack_size, step_size = self._get_sizes(settings)
         window = Window(stack_size, step_size, settings.tail)
+        if settings.shared.tail == "auto":
+            window = replace(window, short="cycle" if self.loops_short_videos else "pad")
         return {**super().get_stream_fields(), "window": window, "collate": as_clip}
 
 

@@ -149,6 +149,7 @@ class EncoderTraits:
     fps: Callable[[int], float] | None = None  # clip length → the authors' sampling rate, usually for Kinetics-400
     has_class_token: bool = False  # knowing this avoids running the model to find the position of each token
     has_text_encoder: bool = False
+    loops_short_videos: bool = False  # most authors repeat the last frame
 
     @property
     def default_pool(self) -> Literal["embedding", "mean"]:
@@ -163,8 +164,8 @@ ENCODER_TRAITS = {
     "videomae": EncoderTraits(lambda frames: 7.5),  # every 4th at 30 fps (VideoMAE, scripts/kinetics/…/finetune.sh)
     # From the first to the last of 256 frames at 30 fps (TimeSformer, configs/Kinetics, datasets/decoder.py)
     "timesformer": EncoderTraits(lambda frames: (frames - 1) * 30 / 255, has_class_token=True),
-    # Every 2nd frame at 25 fps (scenic, vivit/configs/kinetics400; paper, 4.1)
-    "vivit": EncoderTraits(lambda frames: 12.5, has_class_token=True),
+    # Every 2nd frame at 25 fps (scenic, vivit/configs/kinetics400; paper, 4.1), looped (dmvr, processors.py)
+    "vivit": EncoderTraits(lambda frames: 12.5, has_class_token=True, loops_short_videos=True),
     # The frames are spread evenly over 10 s (videoprism, colabs; VideoX, X-CLIP/datasets/build.py)
     "videoprism_vision_model": EncoderTraits(lambda frames: frames / 10),
     "videoprism": EncoderTraits(lambda frames: frames / 10, has_text_encoder=True),
@@ -239,7 +240,7 @@ class HfVideoSettings(ClipSettings, ResizeSettings):
     tail: Literal["auto", "drop", "pad"] | None = setting(  # type: ignore[assignment]
         None,
         "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last frame. "
-        f"{AUTO_TAIL_HELP} With pad, an extra output array, padded_frames, counts the repeated frames in each clip.  "
+        f"{AUTO_TAIL_HELP} An extra output array, padded_frames, counts the repeated frames in each clip.  "
         "[default: pad if the model has a text encoder, so that search covers the end of a video; otherwise auto]",
         changes_model=False,
     )
@@ -285,6 +286,7 @@ class HfVideo(TransformersModel, ClipModel):
         self.info = info = checkpoint.inspect(_inspect_checkpoint)
         self.traits = ENCODER_TRAITS.get(info["type"], EncoderTraits())
         self.default_pool = self.traits.default_pool
+        self.loops_short_videos = self.traits.loops_short_videos
         # For an unknown architecture, the default output is a guess, unless the user has selected the output.
         is_untested = info["type"] not in ENCODER_TRAITS and not (settings.pool or settings.modules)
         settings = _with_defaults(settings, self.traits, info["frames"])

@@ -93,6 +93,7 @@ class S3D(ClipModel):
     model_facts = ModelFacts(shares_gpu=True, is_cpu_tuned=True, convolves_in_tf32=True)
     structure = ModelStructure(published_name=to_kylemin_module)
     dimension = 1024
+    loops_short_videos = True  # its training follows I3D's
     # The reference's transform. The defaults of `mean` and `std` change its range.
     transform = S3DTransform(resize=(224,), interpolation=BILINEAR_WITHOUT_ANTIALIASING, crop=(224, 224))
     weights = Weights(

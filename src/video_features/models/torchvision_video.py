@@ -137,6 +137,10 @@ class TorchvisionVideo(ClipModel):
         return int(info["clip_len"])
 
     @property
+    def loops_short_videos(self) -> bool:  # type: ignore[override]
+        return self.model_name.startswith("swin3d")  # Video-Swin-Transformer, the default of `SampleFrames`
+
+    @property
     def dimension(self) -> tuple[int, ...]:  # type: ignore[override]
         return tuple(_infer_output_shape(self.model_name, self.settings.stack_size or self.clip_length))
 

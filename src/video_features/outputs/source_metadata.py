@@ -21,7 +21,7 @@ from .json_fields import build_from_json
 OPTIONAL_SOURCE_FIELDS = (
     *("fps", "width", "height", "sample_rate", "channels", "stream", "reader", "segments", "range_rule", "languages"),
     *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns", "default_name"),
-    *("losses", "gaps", "corrections", "uncorrected", "variable_rate"),
+    *("losses", "gaps", "corrections", "uncorrected", "variable_rate", "short_clips"),
 )
 # Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
 DECODER_VERSION = 2
@@ -64,6 +64,7 @@ class SourceMetadata:
         uncorrected: With `as_stored`, what a player would have corrected, such as "HDR". None if nothing was found.
         variable_rate: True if the frame rate varies, so that `frame_step="auto"` samples by time. Otherwise None, also
             for models without that setting.
+        short_clips: How many segments, or 1 for the whole input, `tail="auto"` has filled to a clip. None if none.
     """
 
     path: str
@@ -93,6 +94,7 @@ class SourceMetadata:
     corrections: list[str] | None = None
     uncorrected: list[str] | None = None
     variable_rate: bool | None = None
+    short_clips: int | None = None
 
     @property
     def is_local(self) -> bool:

@@ -66,8 +66,8 @@ class Features[Array = npt.NDArray[np.floating[Any]]]:
         end_seconds: float64 (N,). The end of each step.
         fps: The rate of the sampled frames: the setting `fps`, or else the source's average rate. For audio, the number
             of steps per second.
-        padded_frames: int64 (N,) with `tail="pad"`, else None. For video, how many frames of each step repeat the last
-            frame. For audio, how many spectrogram frames extend past the end of the audio.
+        padded_frames: int64 (N,) with `tail="pad"`, or if a video was shorter than a clip, else None. For video, how
+            many frames of each step are repeats. For audio, how many spectrogram frames extend past its end.
         predictions: `{key: one prediction per step}` with `show_pred`, else None.
         record: The metadata (settings, weights, library versions and source), as in the JSON sidecar file.
         scales: `{key: float32 (N,)}` with `dtype="int8"`, else None. The values are then int8, and `embeddings[k]` is

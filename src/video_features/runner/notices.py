@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Iterable
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import is_dataclass
 
 from .._utils.hints import can_follow
@@ -57,6 +58,7 @@ class RunNotices:
         }
         self._num_kept = 0
         self._num_truncated = 0
+        self._short_videos = Counter[str]()  # by extractor name
         self._has_replaced = False
         self._writes_dataset = isinstance(context.sink, DatasetSink)
         self._num_renamed = 0
@@ -81,6 +83,8 @@ class RunNotices:
     def add_outcome(self, outcome: Outcome) -> None:
         if self._reproduces_other_code and outcome.status == "done" and outcome.features is not None:
             self._uncorrected.add(outcome.location, outcome.features)
+        if outcome.status == "done" and outcome.features is not None:
+            self._short_videos[outcome.extractor_name] += bool(outcome.features.record["source"].get("short_clips"))
         self._num_truncated += outcome.num_truncated
         self._short_windows.add(outcome)
         action = self._planned_displacements.pop((outcome.location, outcome.extractor_name), None)
@@ -104,6 +108,8 @@ class RunNotices:
         self._uncorrected.warn()
         if self._num_truncated:
             log.warning(describe_truncation(self._num_truncated))
+        if self._short_videos.total():
+            _warn_about_short_videos(self._short_videos)
         self._short_windows.finish()
         if is_alone:
             self._reencoded.finish()
@@ -131,6 +137,12 @@ class RunNotices:
                 hints=[hint],
             )
         )
+
+
+def _warn_about_short_videos(counts: Mapping[str, int]) -> None:
+    listed = ", ".join(f"{pluralize(count, 'video')} for {name}" for name, count in counts.items() if count)
+    cause = Message("shorter than a clip, whole or in a segment, so frames are repeated: {}", listed)
+    log.warning(to_message(cause, hints=[Hint("{tail} leaves out what is too short", tail="drop")]))
 
 
 def _warn_about_displaced_originals(paths: Collection[str]) -> None:

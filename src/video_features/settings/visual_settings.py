@@ -442,7 +442,10 @@ def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
     return float(min_gap), float(max_gap)
 
 
-AUTO_TAIL_HELP = "auto drops them unless they are over a fifth of the video, and then adds a clip that ends with it."
+AUTO_TAIL_HELP = (
+    "auto drops them unless they are over a fifth of the video, and then adds a clip that ends with it. auto also "
+    "fills the clip of a video that is too short, as in the model's training."
+)
 
 
 def step_size_setting(default: int) -> Any:
@@ -459,8 +462,7 @@ def auto_tail_setting() -> Any:
     return setting(
         AUTO,
         "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last "
-        f"frame. {AUTO_TAIL_HELP} With pad, an extra output array, padded_frames, counts the repeated frames in each "
-        "clip.",
+        f"frame. {AUTO_TAIL_HELP} An extra output array, padded_frames, counts the repeated frames in each clip.",
         group=Group.CLIPS,
         changes_model=False,
     )

@@ -12,6 +12,7 @@ from ...model_info.trained_inputs import MAX_DROPPED_SHARE
 from .frame_rates import round_half_away
 
 Tail = Literal["auto", "drop", "pad", "cycle"]
+ShortFill = Literal["drop", "pad", "cycle"]
 AudioTail = Literal["drop", "pad", "shift", "all"]
 TAILS: tuple[str, ...] = get_args(Tail)
 
@@ -34,12 +35,15 @@ class Window:
             all items. It then adds a window that ends with the last item.
         spare: The number of items at the end of each window that the model ignores. A video that is shorter than one
             window by at most this many items still yields one window.
+        short: How an even shorter video fills its only window, whatever `tail` is: "pad" repeats the last item, and
+            "cycle" loops all items. With "drop", `tail` decides.
     """
 
     size: int = 1
     step: int = 1
     tail: Tail = "drop"
     spare: int = 0
+    short: ShortFill = "drop"
 
     def __post_init__(self) -> None:
         if self.size < 1 or self.step < 1 or self.tail not in TAILS:
@@ -49,6 +53,10 @@ class Window:
     def repeats_items(self) -> bool:
         """Whether the last window is filled with repeated items, so that one item is enough for a window."""
         return self.tail in ("pad", "cycle")
+
+    def fills_short(self, items: int) -> bool:
+        """Return whether a video of this many items gets its only window because of `short`."""
+        return self.short != "drop" and 0 < items < self.size - self.spare
 
     def adds_final_window(self, items: int) -> bool:
         """Return whether tail="auto" adds a window. It does not if the step leaves gaps, which are intended."""
@@ -70,7 +78,7 @@ class Window:
 
     def rows(self, items: int) -> int:
         """Return the number of windows over this many items."""
-        if self.size - self.spare <= items < self.size:
+        if self.size - self.spare <= items < self.size or self.fills_short(items):
             return 1
         full = max(0, (items - self.size) // self.step + 1)
         # The items that lie in a full window, or in the gap after one. Any item after them starts a padded window.
@@ -79,10 +87,12 @@ class Window:
         return full + 1 if has_padded_window or self.adds_final_window(items) else full
 
     def cycled(self, items: int) -> int:
-        """Return how many of the last items `tail="cycle"` repeats to fill a last window; 0 for none.
+        """Return how many of the last items are looped to fill a last window; 0 for none.
 
-        The rule follows `form_iter_list` in v-iashin/video_features at 662ec51caf59.
+        The rule of `tail="cycle"` follows `form_iter_list` in v-iashin/video_features at 662ec51caf59.
         """
+        if self.short == "cycle" and self.fills_short(items):
+            return items
         # The reference implementation drops a remainder of less than a fifth of a window.
         is_rest_negligible = items >= self.size and items % self.size < self.size / 5
         if self.tail != "cycle" or is_rest_negligible:

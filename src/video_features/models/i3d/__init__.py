@@ -212,6 +212,7 @@ class I3D(ClipModel):
     structure = ModelStructure(published_name=str.capitalize)  # Mixed_4f
     card = CARD
     weights: ClassVar = {**REFERENCE, "raft": raft.Raft.weights["sintel"], "pwc": pwc.WEIGHTS, "i3d_tfhub": TFHUB}
+    loops_short_videos = True  # as in training, by the paper's implementation details
     selects_model = False
     returns_logits = True
     Settings = I3DSettings
@@ -277,7 +278,7 @@ class I3D(ClipModel):
             clips,
             key="rgb",
             weights_setting="weights.rgb",
-            window=get_rgb_window(self.settings),
+            window=replace(get_rgb_window(self.settings), short=clips.window.short),
             collate=lambda frames: as_clip(frames[: self.settings.stack_size]),
         )
 
@@ -289,7 +290,7 @@ class I3D(ClipModel):
             model="i3d_flow",
             weights=select_weights(self.files.get("flow"), self.weights["i3d_flow"]),
             weights_setting="weights.flow",
-            window=FlowWindow(self.settings.stack_size, self.settings.step_size, self.settings.tail),
+            window=FlowWindow(**vars(clips.window)),
             build_model=partial(self.build_model, channels=2),
             preprocess=partial(
                 preprocess, crops=self.settings.crops, size=preprocess_rgb.with_settings(self.settings).output_size

@@ -55,6 +55,7 @@ class I3DResNet50(ClipModel):
     name = "i3d_resnet50"
     model_facts = ModelFacts(is_cpu_tuned=True, convolves_in_tf32=True)
     dimension = 2048
+    loops_short_videos = True  # video-nonlocal-net, customized_video_io.cc
     transform = ImageTransform(  # the script's range, which the defaults of `mean` and `std` replace
         resize=(256, 340), interpolation="lanczos", crop=(224, 224), mean=(0.5, 0.5, 0.5), std=(0.5, 0.5, 0.5)
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...model_info.trained_inputs import may_gain_final_clip, may_have_dropped_tail
+from ...model_info.trained_inputs import is_shorter_than_clip, may_gain_final_clip, may_have_dropped_tail
 from ..provenance import Provenance
 from ..readers.caching.catalog_entry import CatalogEntry
 
@@ -15,7 +15,10 @@ def has_same_final_clips(entry: CatalogEntry, wanted: Provenance) -> bool:
     saved_tail, wanted_tail = settings.get(TAIL), wanted.settings.get(TAIL)
     if {saved_tail, wanted_tail} == {"auto", "drop"}:
         fps, durations = entry.get_source_field("fps"), _list_durations(entry)
-        if not durations:
+        if not durations or entry.get_source_field("short_clips"):
+            return False
+        may_lack_segments = saved_tail == "drop" and entry.get_source_field("segments")
+        if may_lack_segments and any(is_shorter_than_clip(wanted.feature, settings, fps, one) for one in durations):
             return False
         return not any(may_gain_final_clip(wanted.feature, settings, fps, seconds) for seconds in durations)
     is_padded_now = saved_tail == "drop" and wanted_tail == "pad"

@@ -58,10 +58,12 @@ from .input_defects import (
 )
 from .pipeline_defects import (
     compares_pixels,
+    fills_short_segments,
     had_padded_crop,
     had_wrong_sizes,
     has_other_end,
     has_rounded_integers,
+    lacks_short_segments,
     lacks_unit_length,
     pools_frames_with_audio,
     pools_numbers_with_unit_vectors,
@@ -180,6 +182,7 @@ CORRECTIONS = (
     Correction(14, "it missed dissolves at a high frame rate", detects_shots, had_high_rate),
     Correction(14, "it misjudged the sharpness or the borders", measures_quality, has_other_quality),
     Correction(14, "it took the model's own setting shorter_side as a size for the decoder", has_own_shorter_side),
+    Correction(15, "it left out the segments that are shorter than a clip", fills_short_segments, lacks_short_segments),
 )
 
 

@@ -5,6 +5,7 @@ See `CORRECTIONS` for the defects.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Mapping
 from functools import cache
@@ -30,6 +31,7 @@ from ...settings.sampling_choices import SamplingChoices
 from ...storage.paths.locations import is_remote
 from .video_probe import VideoProbe
 
+FRAMES_BEYOND_SEGMENT = 0.99  # a segment's last frame starts within it
 MAX_END_ERROR_SECONDS = 0.25  # a declared duration may be this inexact
 
 # For each saved dtype, how far the norm of a unit vector may be from 1 because of rounding.
@@ -207,3 +209,21 @@ def _finds_detail(sampler: VisualSampler, frame: Frame | None) -> bool:
     list(sampled)  # runs the change filter
     assert isinstance(sampler.change_filter, _DetailDetector)
     return sampler.change_filter.has_found_detail
+
+
+def fills_short_segments(extractor: ExtractorCore) -> bool:
+    is_segmented = get_segmentation_settings(extractor.settings)[0] is not None
+    has_clips = not SamplingChoices.from_settings(extractor.settings).has_steps
+    return is_segmented and has_clips and any(stream.window.short != "drop" for stream in extractor.streams)
+
+
+def lacks_short_segments(probe: VideoProbe, features: Features) -> bool:
+    """Whether a segment within the video contains no time step. Its last frame may end a little after it."""
+    source = features.record["source"]
+    margin = FRAMES_BEYOND_SEGMENT / features.fps
+    for start, end in source.get("segments") or ():
+        is_in_video = start < (source.get("duration_seconds") or math.inf)
+        is_inside = (features.start_seconds >= start - margin) & (features.end_seconds <= end + margin)
+        if is_in_video and not is_inside.any():
+            return True
+    return False

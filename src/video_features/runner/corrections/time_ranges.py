@@ -118,7 +118,9 @@ def _used_frame_indices(extractor: ExtractorCore, sampler: VisualSampler, times:
 
 def _drop_tail(stream: Stream) -> Stream:
     """Legacy outputs have no final window of tail="auto". The comparison of settings finds those that need one."""
-    return stream.changed(window=replace(stream.window, tail="drop")) if stream.window.tail == "auto" else stream
+    if stream.window.tail != "auto":
+        return stream
+    return stream.changed(window=replace(stream.window, tail="drop", short="drop"))
 
 
 def _sample_frames(sampler: VisualSampler, times: FrameTimes) -> Iterator[Frame]:
