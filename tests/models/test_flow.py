@@ -497,7 +497,7 @@ def test_one_frame_has_no_flow(quick_raft: Callable[..., Extractor]) -> None:
 
 def test_tail_pad_is_suggested_only_if_it_helps(synthetic_checkpoint: CheckpointFactory) -> None:
     weights = {"flow": synthetic_checkpoint("i3d", "i3d_flow"), "pwc": synthetic_checkpoint("pwc", "pwc")}
-    extractor = load("i3d", streams="flow", flow_type="pwc", stack_size=10, weights=weights, device="cpu")
+    extractor = load("i3d", streams="flow", flow_type="pwc", stack_size=10, tail="drop", weights=weights, device="cpu")
     with pytest.raises(
         MediaError, match=r'1 frame, and one embedding needs at least 11 frames; i3d={"extraction_total": 11}, [^;]*$'
     ):

@@ -22,7 +22,6 @@ from ...extraction.layers.selection import OutputSelection, TokenLayout
 from ...extraction.predictions.zero_shot import ZeroShotPrompts
 from ...messages import Hint, Message
 from ...settings import FeatureSettings
-from ...settings.shared import is_set
 from ...storage.paths.locations import glob_user_files, is_file, is_folder
 from ...weights import Weights, disk_cached, select_weights
 from ...weights.adapters import (
@@ -119,8 +118,8 @@ class TransformersModel(ModelFamily):
         """Refuse to skip modules of sentence-transformers, unless the user has selected an earlier output."""
         weights = cls.locate_weights(settings)
         is_listed = bool(weights.paper) and settings.weights is None
-        selected = [name for name in ("pool", "layer", "layers", "modules") if name in given and is_set(settings, name)]
-        if is_listed or selected:
+        selected = [getattr(settings, name, None) for name in ("pool", "layer", "layers", "modules") if name in given]
+        if is_listed or any(value not in (None, "embedding") for value in selected):
             return
 
         def is_applied(module: str) -> bool:
