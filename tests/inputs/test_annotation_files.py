@@ -154,6 +154,7 @@ def test_captions_refer_to_their_clip() -> None:
         ("video,label\na.1,x", "v", "v/x/y/a.1.m4v"),
         ("y/a.mp4", "v", "v/x/y/a.mkv"),
         ("/old/y/a.mp4", "v", "v/y/a.mp4"),
+        ("/disk1/y/a.mp4", "v/disk2/y", "v/disk2/y/a.mp4"),
         ("key,label\na,x", "v/v_{key}", "v/x/v_a.mkv"),
         ("video_id,videoID\n001,a", "v/{videoID}.mp4", "v/a.mp4"),
         ("youtube_id,time_start,time_end\na_1,7,17", "v", "v/x/a_1_000007_000017.mp4"),

@@ -92,7 +92,8 @@ class RowTimeParser:
                 end = start + times["length"]
             elif "end" not in columns:  # if both the start and the end are empty, the row means the entire video
                 end = times["length"]
-        if find_missing_time(row, columns):  # an empty range fails this row alone, also after the table is saved
+        if None in (start, end) and find_missing_time(row, columns):
+            # An empty range fails this row alone, also after the table is saved.
             known = max(Decimal(0), times.get("start", times.get("end", Decimal(0))))
             return float(known), float(known)
         self._check_missing_times(row, columns, start, end)

@@ -189,12 +189,13 @@ class VideoNames:
         index = _find_differing_folder(parts, video_parts)
         if index is None or DRIVE.fullmatch(parts[index]):
             return False
+        is_absolute = is_absolute_anywhere(name) or name.startswith("~") or URL_PREFIX.match(name)
+        depth = len(video_parts) + index + 1
+        if is_absolute and depth < self._root_depth:  # above the root, as /disk1/videos is now /disk2/videos
+            return False
         if NUMBER.sub("0", parts[index]) == NUMBER.sub("0", video_parts[index]):  # mouse1 and mouse2
             return True
-        if len(video_parts) + index < self._root_depth:
-            return False
-        is_absolute = is_absolute_anywhere(name) or name.startswith("~") or URL_PREFIX.match(name)
-        return index == PARENT_INDEX or not is_absolute
+        return depth > self._root_depth and (index == PARENT_INDEX or not is_absolute)
 
     def _find_owner_of_key(self, name: str, video: SavedVideo) -> list[SavedVideo]:
         """Return the video `KEY.mp4` if the name `KEY` has matched another file of the same WebDataset sample, or [].
