@@ -17,7 +17,7 @@ from support.models import transparent_models
 from support.running import extract_all, extract_as_planned, extract_refused
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import MediaError, Video, load, load_features
-from video_features.extraction import WithHead
+from video_features.extraction import TimeSteps, WithHead
 from video_features.models import registry
 from video_features.runner.request import Request
 from video_features.settings import ClipSettings
@@ -40,6 +40,20 @@ class Looped(Padded):
 
 class LoopedPairs(Looped, transparent_models.Pairs):
     name = "looped_pairs"
+
+
+class LoopedSteps(Looped):
+    """One time step per frame."""
+
+    name = "looped_steps"
+
+    def get_stream_fields(self) -> Any:
+        steps = {
+            "steps": TimeSteps(frames=1),
+            "embedding_shape": (1,),
+            "postprocess": lambda clips, _: clips[..., None],
+        }
+        return {**super().get_stream_fields(), **steps}
 
 
 @pytest.fixture(autouse=True)
@@ -78,6 +92,13 @@ def test_short_video_fills_one_clip(feature, count, settings, clip, padding) -> 
 def test_live_source_is_filled_too() -> None:
     (part,) = load("looped", device="cpu").iter_extract(iter(numbered(3)), source_fps=FPS)
     assert (part.embeddings.tolist(), part.padded_frames) == ([[0, 1, 2, 0]], [1])
+
+
+def test_repeats_give_no_time_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    transparent_models.register(monkeypatch, LoopedSteps)
+    features = extract_as_planned("looped_steps", write_numbered("a.mkv", 3), device="cpu")
+    assert features.embeddings.tolist() == [[0], [1], [2]]
+    assert features.end_seconds == pytest.approx([0.1, 0.2, 0.3])
 
 
 @pytest.mark.parametrize("settings", [{"tail": "drop"}, {"first_clip": True}])

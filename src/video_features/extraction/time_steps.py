@@ -105,7 +105,7 @@ class TimeSteps:
 
         Args:
             items: The window's frames, or its single piece of audio.
-            padding: How many of the frames are repeats of the last one.
+            padding: How many of the frames are repeats, at the end of the window.
             count: The number of steps in the model's output.
         """
         times = items.times

@@ -41,7 +41,7 @@ RECORDED_LIBRARIES = (
 )
 OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recorded if installed
 # Incremented when a fix of preprocessing, a model or pooling changes features. See `runner.corrections.known_fixes`.
-REVISION = 14
+REVISION = 15
 FIRST_REVISION = 1
 REVISION_KEY = "video_features_revision"  # a key of `Provenance.versions`
 # Also a key of `Provenance.versions`. It is recorded because FFmpeg rounds RGB values differently on x86 and ARM.

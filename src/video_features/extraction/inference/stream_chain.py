@@ -161,7 +161,7 @@ class StreamChain:
         self._last = None
 
     def _push_last(self, items: Chunk[Any], planner: WindowPlanner) -> Iterator[EmbeddingChunk]:
-        """Push the final items if any window needs them. Then add the repeats for the end margin or for tail=cycle."""
+        """Push the final items if any window needs them. Then add the repeats for the end margin or for a loop."""
         stream = self._stream
         num_before = planner.num_offered
         completes_window = self._count_windows(num_before + len(items)) > self._count_windows(num_before)
@@ -298,8 +298,8 @@ class StreamChain:
         )
         list_steps = []
         if stream.steps is not None:
-            for window, missing in zip(rows, num_missing, strict=True):
-                list_steps.append(partial(stream.steps.spans, buffered[window], missing))
+            for window, padding in zip(rows, chunk.padding.tolist(), strict=True):
+                list_steps.append(partial(stream.steps.spans, buffered[window], padding))
         return PendingWindows(chunk, self._first_item, self._allows_any_shape, list_steps, self._inference.size_hint)
 
     @property

@@ -131,6 +131,7 @@ class FeaturePipeline(Pipeline):
         self._last_end: Fraction | None = None  # of the latest sample; for a model of frames with audio, a frame
         # Set by `end`, because the source may be closed before the embeddings are complete.
         self._fps = Fraction(0)
+        self._num_short_clips = 0
         # Fail before decoding if the range clearly starts after the end. `end` checks again with the decoded end,
         # as the header may be missing or slightly wrong.
         if sampler.track.is_length_stated:
@@ -283,9 +284,11 @@ class FeaturePipeline(Pipeline):
         sampler = self.sampler
         if isinstance(self._processor, SegmentProcessor):  # the video is not split into segments
             check_min_length(self._name, streams, sampler, sampler.num_selected)
+            self._count_short_clips([sampler.num_selected])
             return
         assert self.segmentation is not None
         counts = self._processor.sample_counts  # one count for each segment that decoding has reached
+        self._count_short_clips(counts)
         num_segments = len(self.segmentation.segments)
         if num_segments:  # a video without speech has no sentences
             check_min_length(self._name, streams, sampler, max(counts, default=0), " in the longest segment")
@@ -294,13 +297,17 @@ class FeaturePipeline(Pipeline):
             warn(warning)
         num_too_short = sum(count_embeddings(streams, sampler, count) == 0 for count in counts)
         if num_too_short:
-            drops_tail = self._provenance.settings.get("tail") in ("auto", "drop")
+            drops_tail = self._provenance.settings.get("tail") == "drop"
             hints = [sampler.padding_hint] if drops_tail else []
             hints += suggest_total(self._name, streams, sampler)
             warn(f"too short for {self._name}: {num_too_short} of {num_segments} segments", hints=hints)
         num_after_end = num_segments - len(counts)
         if num_after_end:
             warn(f"after the end of the {sampler.media_type}: {num_after_end} of {num_segments} segments")
+
+    def _count_short_clips(self, frame_counts: Sequence[int]) -> None:
+        if self.sampler.step_grid is None:
+            self._num_short_clips = sum(map(self._streams[0].fills_short, frame_counts))
 
     def _append(self, embeddings: KeyedEmbeddings) -> None:
         for key, chunk in embeddings:
@@ -411,6 +418,7 @@ class FeaturePipeline(Pipeline):
             predictions=predictions,
             languages=_list_languages(annotations),
             skipped_gaps=self.sampler.skipped_gaps,
+            num_short_clips=self._num_short_clips,
             step_losses=[str(annotation.loss) for annotation in annotations if annotation.loss],
         )
 
@@ -445,11 +453,14 @@ class FeaturePipeline(Pipeline):
         return self._fps
 
     def _may_pad(self) -> bool:
-        """Return whether these settings may pad a time step with repeated frames or silence."""
+        """Return whether these settings may pad a time step with repeated frames or silence, or a clip was short."""
         if self.sampler.step_grid is not None:
             return False
         pads_windows = any(stream.window.repeats_items and not stream.join for stream in self._streams)
-        return self.sampler.pads_tail or pads_windows
+        first = self._streams[0]
+        padding = max(self._steps[first.key].padding, default=0)  # a live source's clips are counted only at its end
+        has_short_clip = self._num_short_clips > 0 or (first.window.short != "drop" and padding > first.window.spare)
+        return self.sampler.pads_tail or pads_windows or has_short_clip
 
     def _list_predictions(self, stream: Stream) -> list[Prediction]:
         steps = self._steps[stream.key]

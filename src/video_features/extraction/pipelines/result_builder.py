@@ -112,6 +112,7 @@ class ResultBuilder:
         cell_hashes: dict[str, str] | None = None,
         skipped_gaps: Sequence[tuple[Fraction, Fraction]] = (),
         step_losses: Sequence[str] = (),
+        num_short_clips: int = 0,
     ) -> Features:
         """Return the features with their metadata and the source's warnings. Most arguments are fields of `Features`.
 
@@ -131,6 +132,7 @@ class ResultBuilder:
             languages=languages or None,
             columns=cell_hashes or None,
             losses=losses or None,
+            short_clips=num_short_clips or None,
             gaps=[[float(start), float(end)] for start, end in gaps] or None,
         )
         if self._corrections is not None:

@@ -104,7 +104,7 @@ class SamplerFactory:
         if choices.total is not None and choices.sampling != "middle":
             return TotalSampler(settings, frames, limit=max_frames)
         embeds_each_frame = not choices.has_steps and not takes_clips(settings, self.streams)
-        pads_clips = not choices.has_steps and shared.tail == "pad"
+        pads_clips = not choices.has_steps and shared.tail in ("auto", "pad")
         return FrameSampler(settings, frames, limit=max_frames, keeps_short_video=embeds_each_frame or pads_clips)
 
     def _samples_by_time(self, frames: FrameSource) -> bool:
