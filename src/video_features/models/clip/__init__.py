@@ -387,11 +387,11 @@ def _check_activation(name: str, path: Path, *, is_default: bool) -> None:
     if not (is_default or is_ambiguous_name) or not _is_training_checkpoint(path):
         return
     if is_default:
-        hint = either(
+        choices = either(
             Hint("name the trained architecture, such as {model_name} for GELU", model_name=architecture),
             Hint("{model_name} for OpenAI's, with QuickGELU", model_name=name),
         )
-        raise SettingsError(f"{path}: a training checkpoint does not record its activation", hints=[hint])
+        raise SettingsError(f"{path}: a training checkpoint does not record its activation", hints=[choices])
     hint = Hint(
         "give {model_kwargs} for GELU, open_clip's default, or {model_name} to keep QuickGELU",
         model_kwargs="force_quick_gelu=False",
