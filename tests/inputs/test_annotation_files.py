@@ -154,6 +154,7 @@ def test_captions_refer_to_their_clip() -> None:
         ("video,label\na.1,x", "v", "v/x/y/a.1.m4v"),
         ("y/a.mp4", "v", "v/x/y/a.mkv"),
         ("/old/y/a.mp4", "v", "v/y/a.mp4"),
+        ("/disk1/y/a.mp4", "v/disk2/y", "v/disk2/y/a.mp4"),
         ("key,label\na,x", "v/v_{key}", "v/x/v_a.mkv"),
         ("video_id,videoID\n001,a", "v/{videoID}.mp4", "v/a.mp4"),
         ("youtube_id,time_start,time_end\na_1,7,17", "v", "v/x/a_1_000007_000017.mp4"),
@@ -162,6 +163,37 @@ def test_captions_refer_to_their_clip() -> None:
 def test_unique_match_at_any_depth(table: str, root: str, file: str) -> None:
     write_clips(file, "v/a_1_000008_000018.mp4")
     assert read(table, root) == [(file, None, None)]
+
+
+@pytest.mark.parametrize(
+    ("name", "root"),
+    [("mouse2/top.mp4", "v"), ("/old/rat/top.mp4", "v"), ("/old/top.mp4", "v"), ("mouse2/top.mp4", "v/mouse1")],
+)
+def test_no_match_in_a_contradicting_folder(name: str, root: str) -> None:
+    write_clips("v/mouse1/top.mp4")
+    ((path, _, _),) = read(name, root)
+    assert path.endswith(name)
+
+
+@pytest.mark.parametrize(
+    "mapping",
+    [
+        {"a.mp4": ["Pool", "Water"], "b.mp4": ["Dog"]},
+        {"a": ["Someone cleans a pool", "A machine moves"], "b": ["Barking"]},
+        {"train": {"a.mp4": ["Pool", "Water"]}, "test": {"b.mp4": "Dog"}},
+    ],
+)
+def test_mapping_from_videos_to_captions(mapping: dict[str, object]) -> None:
+    write_clips("v/a.mp4", "v/b.mp4")
+    assert [path for path, _, _ in read(json.dumps(mapping), "v")] == ["v/a.mp4", "v/a.mp4", "v/b.mp4"]
+
+
+@pytest.mark.parametrize(
+    "mapping", [{"train": ["my own clip"]}, {"walking": ["my own clip.mp4"]}, {"videos": ["my own clip"]}]
+)
+def test_names_with_spaces_are_no_captions(mapping: dict[str, object]) -> None:
+    write_clips("v/my own clip.mp4")
+    assert read(json.dumps(mapping), "v") == [("v/my own clip.mp4", None, None)]
 
 
 def test_tie_matches_nothing_and_root_is_listed_once(

@@ -201,7 +201,7 @@ class ModelFamily(ABC):
 
     @classmethod  # noqa: B027
     def check_settings(cls, settings: Any, given: Container[str]) -> None:
-        """Warn about doubtful settings, once per run. `given` names the settings that the user has set."""
+        """Refuse or warn about doubtful settings, once per run. `given` names the settings that the user has set."""
 
     @classmethod
     def get_model_facts(cls, settings: Any) -> ModelFacts:
@@ -320,9 +320,12 @@ class ClipModel(ModelFamily):
 
     Attributes:
         clip_length: Frames per clip. It is the default of the settings `stack_size` and `step_size`.
+        loops_short_videos: With `tail="auto"`, whether a video that is shorter than a clip is looped to fill it.
+            Otherwise its last frame is repeated.
     """
 
     clip_length: int = _required()
+    loops_short_videos: bool = False
     Settings: ClassVar[type[Any]] = ClipSettings
 
     def __init__(self, settings: Any, *, predict: bool = False) -> None:
@@ -339,6 +342,8 @@ class ClipModel(ModelFamily):
         settings: ClipSettings = self.settings
         stack_size, step_size = self._get_sizes(settings)
         window = Window(stack_size, step_size, settings.tail)
+        if settings.shared.tail == "auto":
+            window = replace(window, short="cycle" if self.loops_short_videos else "pad")
         return {**super().get_stream_fields(), "window": window, "collate": as_clip}
 
 

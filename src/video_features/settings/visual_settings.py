@@ -442,7 +442,19 @@ def get_keyframe_gaps(settings: FeatureSettings) -> tuple[float, float] | None:
     return float(min_gap), float(max_gap)
 
 
-AUTO_TAIL_HELP = "auto drops them unless they are over a fifth of the video, and then adds a clip that ends with it."
+AUTO_TAIL_HELP = (
+    "auto drops them unless they are over a fifth of the video, and then adds a clip that ends with it. auto also "
+    "fills the clip of a video that is too short, as in the model's training."
+)
+
+
+def step_size_setting(default: int) -> Any:
+    """Return the setting `step_size` of a family whose default stride is a fixed number."""
+    return setting(
+        default,
+        Message("Stride between consecutive clips, in frames. If you change only {stack_size}, it is also the stride."),
+        metavar="N",
+    )
 
 
 def auto_tail_setting() -> Any:
@@ -450,8 +462,7 @@ def auto_tail_setting() -> Any:
     return setting(
         AUTO,
         "Frames left over after the last full clip: drop them, or pad them to a full clip by repeating the last "
-        f"frame. {AUTO_TAIL_HELP} With pad, an extra output array, padded_frames, counts the repeated frames in each "
-        "clip.",
+        f"frame. {AUTO_TAIL_HELP} An extra output array, padded_frames, counts the repeated frames in each clip.",
         group=Group.CLIPS,
         changes_model=False,
     )
@@ -471,7 +482,7 @@ class ClipSettings(VisualSettings, OutputSettings):
     )
     step_size: int | None = setting(
         None,
-        "Stride between consecutive clips, in frames.  [default: the model's training clip length]",
+        Message("Stride between consecutive clips, in frames.  [default: {stack_size}]"),
         group=Group.CLIPS,
         metavar="N",
         bounds=STEP_SIZE_BOUNDS,

@@ -38,7 +38,7 @@ from ...model_info.model_facts import ModelFacts
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import Bounds, setting
 from ...settings.trained_settings import TrainedRateSettings
-from ...settings.visual_settings import AUTO_TAIL_HELP, check_crop_size
+from ...settings.visual_settings import AUTO_TAIL_HELP, check_crop_size, step_size_setting
 from ...weights import REFERENCE_WEIGHTS_URL, Weights, disk_cached, read_checkpoint, select_weights
 from ...weights.resolve import resolve_weights
 from ...weights.selection import LoadOptions
@@ -164,7 +164,7 @@ class I3DSettings(TrainedRateSettings):
     stack_size: int = setting(
         64, f"Frames per clip, at least {MIN_FRAMES}. Each clip spans one more, for its flow.", metavar="N"
     )
-    step_size: int = setting(64, "Stride between consecutive clips, in frames.", metavar="N")
+    step_size: int = step_size_setting(64)
     tail: Literal["auto", "drop", "pad", "cycle"] = setting(  # type: ignore[assignment]
         "auto",
         "Frames left over after the last full clip: discard them (drop), or fill one more clip by repeating the last "
@@ -215,6 +215,7 @@ class I3D(ClipModel):
     structure = ModelStructure(published_name=str.capitalize)  # Mixed_4f
     card = CARD
     weights: ClassVar = {**REFERENCE, "raft": raft.Raft.weights["sintel"], "pwc": pwc.WEIGHTS, "i3d_tfhub": TFHUB}
+    loops_short_videos = True  # as in training, by the paper's implementation details
     selects_model = False
     returns_logits = True
     Settings = I3DSettings
@@ -282,7 +283,7 @@ class I3D(ClipModel):
             clips,
             key="rgb",
             weights_setting="weights.rgb",
-            window=get_rgb_window(self.settings),
+            window=replace(get_rgb_window(self.settings), short=clips.window.short),
             collate=lambda frames: as_clip(frames[: self.settings.stack_size]),
         )
 
@@ -296,7 +297,7 @@ class I3D(ClipModel):
             model="i3d_flow",
             weights=select_weights(self.files.get("flow"), self.weights["i3d_flow"]),
             weights_setting="weights.flow",
-            window=FlowWindow(self.settings.stack_size, self.settings.step_size, self.settings.tail),
+            window=FlowWindow(**vars(clips.window)),
             build_model=partial(self.build_model, channels=2),
             preprocess=partial(
                 preprocess, crops=self.settings.crops, size=preprocess_rgb.with_settings(self.settings).output_size

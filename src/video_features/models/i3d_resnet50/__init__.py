@@ -20,7 +20,7 @@ from ...messages import Message
 from ...model_info.model_facts import ModelFacts
 from ...settings import setting
 from ...settings.trained_settings import TrainedRateSettings, mean_setting, std_setting
-from ...settings.visual_settings import check_crop_size
+from ...settings.visual_settings import check_crop_size, step_size_setting
 from ...weights import Weights
 from .. import i3d
 from .._kinetics import get_kinetics_400_labels
@@ -55,6 +55,7 @@ class I3DResNet50(ClipModel):
     name = "i3d_resnet50"
     model_facts = ModelFacts(is_cpu_tuned=True, convolves_in_tf32=True)
     dimension = 2048
+    loops_short_videos = True  # video-nonlocal-net, customized_video_io.cc
     transform = ImageTransform(  # the script's range, which the defaults of `mean` and `std` replace
         resize=(256, 340), interpolation="lanczos", crop=(224, 224), mean=(0.5, 0.5, 0.5), std=(0.5, 0.5, 0.5)
     )
@@ -79,7 +80,7 @@ class I3DResNet50(ClipModel):
         feature = "i3d_resnet50"
         model_name: str = setting("baseline", "Model: baseline, or nonlocal (with non-local blocks).", metavar="NAME")
         stack_size: int = setting(16, f"Frames per clip, at least {MIN_FRAMES}.", metavar="N")
-        step_size: int = setting(16, "Stride between consecutive clips, in frames.", metavar="N")
+        step_size: int = step_size_setting(16)
         mean: tuple[float, ...] | None = mean_setting((0.45, 0.45, 0.45))
         std: tuple[float, ...] | None = std_setting((0.225, 0.225, 0.225))
 

@@ -68,10 +68,12 @@ from .input_defects import (
 )
 from .pipeline_defects import (
     compares_pixels,
+    fills_short_segments,
     had_padded_crop,
     had_wrong_sizes,
     has_other_end,
     has_rounded_integers,
+    lacks_short_segments,
     lacks_unit_length,
     pools_frames_with_audio,
     pools_numbers_with_unit_vectors,
@@ -203,6 +205,7 @@ CORRECTIONS = (
     Correction(
         15, "its predictions weighted the center of a large crop more", had_overlapping_windows, has_predictions
     ),
+    Correction(15, "it left out the segments that are shorter than a clip", fills_short_segments, lacks_short_segments),
 )
 
 
