@@ -1,7 +1,5 @@
 """Makes the description of the package from README.md: on a package index, only links with a whole address work."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@
 The clips and the feature are as cheap as possible, so that the cost of the container shows.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import shutil

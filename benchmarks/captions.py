@@ -1,7 +1,5 @@
 """Compare the CPU time of `caption` and `ask` with that of a plain transformers script, after startup."""
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import time

@@ -6,8 +6,6 @@ Each video has 250 embeddings of 384 dimensions, from three overlapping Gaussian
 labels, and is predicted.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import tempfile

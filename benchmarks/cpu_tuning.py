@@ -6,8 +6,6 @@
 Run it on an idle machine. The weights are synthetic, and each time is the best of several passes.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import timeit

@@ -5,8 +5,6 @@
 Every shot of the film starts at a keyframe, which is the best case for the loop: it decodes no frame twice.
 """
 
-from __future__ import annotations
-
 import random
 import shlex
 import tempfile

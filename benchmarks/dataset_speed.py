@@ -6,8 +6,6 @@ The model costs nothing and has a GPU's batch size, so this is what limits a run
 Run it on an idle machine. It needs what short_clips.py needs.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

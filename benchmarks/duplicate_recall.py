@@ -6,8 +6,6 @@ Needs ffmpeg, the extras `demo` and `dev`, and the videos of Debian's opencv-doc
 Clips and features are cached in FOLDER.
 """
 
-from __future__ import annotations
-
 import argparse
 import gzip
 import importlib.metadata

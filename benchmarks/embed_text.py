@@ -1,7 +1,5 @@
 """Time a warm `embed-text` with SigLIP against a plain transformers script, as whole commands."""
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

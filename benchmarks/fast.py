@@ -6,8 +6,6 @@ The formats are simulated (tests/support/mocks/simulated_precision.py), so the r
 and say nothing about speed. Needs the environment of `make test`, and Debian's asterisk-core-sounds-en-g722.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

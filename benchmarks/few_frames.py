@@ -6,8 +6,6 @@ Both readers run in one worker process, as under a DataLoader, and take turns. T
 An asterisk marks a video for which torchcodec returns other frames.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

@@ -6,8 +6,6 @@ The commands run one right after another, from an empty cache, each with a new o
 downloaded (`video-features weights fetch clip`); the other models get synthetic weights.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import sys

@@ -1,7 +1,5 @@
 """A model that costs nothing, so that a run measures decoding: a frame's embedding is its first pixel."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -9,8 +9,6 @@ rerunning the command resumes. In a folder from `--pack`, the first command also
 `--device cpu`, each part does just enough to show that it runs. In a checkout, a GPU needs `pip install nvidia-ml-py`.
 """
 
-from __future__ import annotations
-
 import argparse
 import datetime
 import json

@@ -1,7 +1,5 @@
 """The cases of gpu.py: those of model_cases.py, each also in a small form for a trial on the CPU."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

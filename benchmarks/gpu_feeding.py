@@ -7,8 +7,6 @@ time in NVIDIA's driver is missing, and the models run as CUDA graphs, as with `
 Bare decoding is a PyAV loop in one thread that discards its YUV frames. Beyond that, the copy is the largest part.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -3,8 +3,6 @@
 python benchmarks/gpu_parts.py PART FOLDER DEVICE
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import logging

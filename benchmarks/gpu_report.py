@@ -1,7 +1,5 @@
 """The results of gpu.py, and their section of benchmarks/README.md."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any

@@ -7,8 +7,6 @@
 The features and the tables are kept in FOLDER. Exits with an error if any two accuracies differ.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -5,8 +5,6 @@
 The large RAFT and PWC-Net have synthetic weights. Memory is the sum of the peaks of the command's processes.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -5,8 +5,6 @@
 FOLDER gets tiny videos with ten CLIP embeddings each, about 50 kB per video, and is reused if it exists.
 """
 
-from __future__ import annotations
-
 import argparse
 import hashlib
 import json

@@ -6,8 +6,6 @@ The times are for a model that costs nothing, with CLIP's preprocessing. The cos
 Needs an `ffmpeg` with libx265 and the zscale filter.
 """
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Callable, Iterator
 from functools import partial

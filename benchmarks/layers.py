@@ -5,8 +5,6 @@
 Each round runs every selection once, from decoded frames or a WAV file to features. The table has the median ratios.
 """
 
-from __future__ import annotations
-
 import statistics
 import sys
 import time

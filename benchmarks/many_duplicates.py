@@ -6,8 +6,6 @@ The embeddings are 512 seeded random numbers, in `.npy` files. Every 20th video 
 cosine of 0.95 at each time step. Each search has its own process. Linux only.
 """
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 import time

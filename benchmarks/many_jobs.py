@@ -5,8 +5,6 @@
 The model is a plug-in of the tests without weights, so that eight jobs fit on a small machine.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -6,8 +6,6 @@ Each video has one embedding of 32 dimensions, in one of ten classes. Ten videos
 recordings is the test split. The synthetic datasets are kept in FOLDER.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shlex

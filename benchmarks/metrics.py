@@ -5,8 +5,6 @@
 The embeddings are 512 random numbers, in `.npy` files. Each measurement has its own process. Linux only.
 """
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Prepares the benchmarks of tests/support/models/family_cases.py for precision.py and gpu.py."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 from pathlib import Path

@@ -6,8 +6,6 @@ Run it on an idle machine. It downloads 5 GB of weights, and needs the Debian pa
 The models of original_models.py get synthetic weights. Optical flow is extrapolated from the video's first second.
 """
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 from pathlib import Path

@@ -8,8 +8,6 @@ forensics-samples-files and openboard-common: install them, or unpack them into 
 v-iashin/video_features are downloaded, as by `doctor --published`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -5,8 +5,6 @@
 Run it on an idle machine. One repeat takes about six minutes on two cores. It needs what speed.py needs.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -6,8 +6,6 @@ Each feature is extracted in fp32 and in bf16, and the embeddings are compared. 
 All cases take about fifteen minutes on two cores.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import tempfile

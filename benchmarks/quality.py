@@ -3,8 +3,6 @@
 python benchmarks/quality.py
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

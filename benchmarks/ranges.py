@@ -5,8 +5,6 @@
 The models only average their input, so nearly all of the time goes into decoding and saving. Startup is excluded.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import tempfile

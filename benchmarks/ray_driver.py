@@ -5,8 +5,6 @@
 The videos have one frame, and two workers answer immediately. Needs ffmpeg and the extra `dev`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -10,8 +10,6 @@ ActionFormer needs the extra tvl1, h5py, joblib and pandas. Moment-DETR needs ff
 `torch.jit.load`, which PyTorch 2.16 no longer has.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -10,8 +10,6 @@ Two controls show that the encoder is the cause: the same command with lossless 
 at the video's own frame rate, for which the reference does not re-encode.
 """
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 from pathlib import Path

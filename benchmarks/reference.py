@@ -6,8 +6,6 @@ Run it on an idle machine. All cases take about 30 minutes on two cores. It need
 needs, and the clone's own dependencies omegaconf, resampy and soundfile. peers/run_reference.py has the substitutions.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

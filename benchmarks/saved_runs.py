@@ -1,7 +1,5 @@
 """Writes large synthetic output folders, and measures the time and memory of functions that read them. Linux only."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 import os

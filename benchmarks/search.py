@@ -6,8 +6,6 @@ The embeddings are those of real frames plus noise, as 1,000 videos of 500 s. Th
 `--memory` instead searches by a moment in 500,000 and 5,000,000 embeddings of 64 dimensions, which needs no model.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -6,8 +6,6 @@ Run it on an idle machine. It downloads 1.8 GB of weights, and the first use con
 The SGEMM rate is that of OpenVINO or NumPy, whichever is faster, on all cores.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -5,8 +5,6 @@
 Run it on an idle machine. It needs what speed.py needs, and an `ffmpeg` with libxvid and libvpx.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

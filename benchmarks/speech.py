@@ -6,8 +6,6 @@
 See speech_recordings.py for the Debian packages that the recording needs.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import tempfile

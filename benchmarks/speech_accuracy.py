@@ -6,8 +6,6 @@
 Takes about five minutes on two cores the first time. The results of faster-whisper are cached.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import wave

@@ -8,8 +8,6 @@ The true times are those of each prompt's first and last audible sample, so they
 pauses flatter a voice activity detector, so `background` puts music of that RMS under everything.
 """
 
-from __future__ import annotations
-
 import gzip
 import re
 import wave

@@ -6,8 +6,6 @@ Run it on an idle machine. One repeat of all cases takes about ten minutes on tw
 harness.py needs, and network access on first use, to install the peers into the cache folder and to download weights.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

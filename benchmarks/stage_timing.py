@@ -1,7 +1,5 @@
 """Times decoding and the model by themselves. The slower of the two bounds the speed of an extraction."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

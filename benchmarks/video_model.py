@@ -5,8 +5,6 @@
 `frames` needs torchcodec. `loop` and `memory` time whole commands, with this file as their model file.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

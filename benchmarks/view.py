@@ -6,8 +6,6 @@ The embeddings are 512 random numbers. A browser opens the viewer and plays the 
 video segments, so no model is loaded. Needs Linux, playwright, and chromium on the PATH.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

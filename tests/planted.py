@@ -7,8 +7,6 @@ Each fault first meets the tests of `make test`, without the ffmpeg command, and
 Run it after deleting or merging tests. It first checks that every fault still matches the source.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

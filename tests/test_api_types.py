@@ -1,7 +1,5 @@
 """The named keywords of the Python API: their types, and that they change nothing unless they are given."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The library inside the user's program: in worker processes, and without changes to the process's global state."""
 
-from __future__ import annotations
-
 import copy
 import os
 import pickle

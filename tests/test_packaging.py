@@ -1,7 +1,5 @@
 """The sdist and the wheel: what they contain, and that the wheel works in an environment of its own."""
 
-from __future__ import annotations
-
 import email
 import os
 import re

@@ -1,7 +1,5 @@
 """The classes of v-iashin/video_features. Expected shapes, types and times are those of its own classes at a2f61b7."""
 
-from __future__ import annotations
-
 import pickle
 from argparse import Namespace
 from pathlib import Path

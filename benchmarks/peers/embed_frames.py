@@ -5,8 +5,6 @@
 The decoder uses all cores and fetches only the sampled frames. The model runs in eager PyTorch, in batches.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 python benchmarks/peers/read_dataset.py pyav|torchcodec NUM_FRAMES|all|audio OUTPUT_FOLDER FOLDER
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import sys

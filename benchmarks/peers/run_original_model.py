@@ -5,8 +5,6 @@
 ResNet, R(2+1)D, S3D and RAFT are torchvision's. No library has I3D, PWC-Net and VGGish, so their layers are ours.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path

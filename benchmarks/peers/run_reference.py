@@ -5,8 +5,6 @@
 WEIGHTS is a JSON object that maps the start of each published checkpoint's name to a file. The clone is not modified.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import runpy

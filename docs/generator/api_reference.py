@@ -1,7 +1,5 @@
 """Generates the references of the public Python names from their signatures and docstrings."""
 
-from __future__ import annotations
-
 import importlib
 import re
 import sys

@@ -1,7 +1,5 @@
 """Generates the reference of all commands and options from their `--help`, with one option per line."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

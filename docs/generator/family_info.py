@@ -1,7 +1,5 @@
 """Introspects a model family for its docs page: models, shapes and preprocessing. No weights are loaded."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import re

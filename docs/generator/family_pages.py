@@ -1,7 +1,5 @@
 """Renders the Markdown page of a model family."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from itertools import groupby

@@ -5,8 +5,6 @@
 The command saves the images in docs/images/.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

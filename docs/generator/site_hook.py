@@ -1,7 +1,5 @@
 """MkDocs hook that adds the generated pages to the site and its navigation, without writing to docs/."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Maps the repository's Markdown files, and the links between them, to the pages of the site."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from pathlib import Path

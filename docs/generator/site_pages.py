@@ -1,7 +1,5 @@
 """Generates the site's model pages that are not committed, and its copies of files outside docs/."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 

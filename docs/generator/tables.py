@@ -6,8 +6,6 @@ Each table sits between `<!-- table: NAME -->` and `<!-- end of table -->`. Tabl
 are readable without building the site.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 import sys

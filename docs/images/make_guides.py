@@ -6,8 +6,6 @@ Needs the environment of `make test-all`, with ffmpeg, chromium and the recordin
 tests/support/media/spoken_audio.py.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

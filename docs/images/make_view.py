@@ -5,8 +5,6 @@
 Needs the extras `demo` and `dev`, and chromium on the PATH.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -9,8 +9,6 @@
 Importing this package does not import PyTorch, nor does running a model that was already converted to OpenVINO.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 

@@ -5,8 +5,6 @@ listing its requirements. Unlike repeating the original command, this needs no a
 that the package came from, and cannot change the package's version.
 """
 
-from __future__ import annotations
-
 import importlib.metadata
 import importlib.util
 import operator

@@ -22,8 +22,6 @@ a file name, as an argument for a `{}`. Arguments are never parsed, so they may 
 - Decorate a public function with `names_unsupported_libraries`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import string

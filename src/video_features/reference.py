@@ -8,8 +8,6 @@
 New programs should use `video_features.load`.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import random

@@ -1,7 +1,5 @@
 """Saved captions, answers and the texts of users' models, in Python, `table`, `cut` and `search`."""
 
-from __future__ import annotations
-
 import csv
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`classify` on the clips of `cut`: clips of one source share a fold, and metadata.csv labels them."""
 
-from __future__ import annotations
-
 import csv
 from collections import defaultdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`classify` with one of several saved layers."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Every command gives the same answer to "is this the same video?"."""
 
-from __future__ import annotations
-
 import csv
 import errno
 import json

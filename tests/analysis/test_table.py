@@ -1,7 +1,5 @@
 """`table`, on saved features with chosen values and on a real run."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The GPU benchmark runs from a packed folder, saves its results as it goes, and reports what is missing."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The precision benchmark computes the errors that its table claims."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Most benchmarks are too slow for CI, but importing them detects names that have moved."""
 
-from __future__ import annotations
-
 import runpy
 import sys
 from pathlib import Path

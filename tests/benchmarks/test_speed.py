@@ -1,7 +1,5 @@
 """The speed benchmark's checks can fail, and its counts are right. No test checks a duration."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

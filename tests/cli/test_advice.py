@@ -1,7 +1,5 @@
 """Advice works if it is followed, and uses the names that the user knows."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """The short spellings of options select the same settings as the long ones."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Both command lines as a user sees them: help, output, errors and exit codes."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Callable

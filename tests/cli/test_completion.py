@@ -1,7 +1,5 @@
 """Shell completion of commands, features, models and setting values, without importing model libraries."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The same mistake has the same effect in every command."""
 
-from __future__ import annotations
-
 import json
 import logging
 from pathlib import Path

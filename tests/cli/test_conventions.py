@@ -1,7 +1,5 @@
 """All commands follow one convention for their options, and each agrees with its Python function."""
 
-from __future__ import annotations
-
 import inspect
 import pickle
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The demo's hits on videos whose content is known, its figure, and what it does without weights or packages."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import os
 import re

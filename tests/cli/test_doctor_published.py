@@ -1,7 +1,5 @@
 """`doctor --published`, against a local server with files in the reference's form, and with synthetic weights."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import itertools

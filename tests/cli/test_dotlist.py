@@ -1,7 +1,5 @@
 """The reference tool's command line: dashed options, config files and missing values."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`embed-text`: its output files, and the error for a feature without a text encoder."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from pathlib import Path

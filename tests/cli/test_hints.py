@@ -1,7 +1,5 @@
 """Messages name only options that the running command has, and leave users' text whole."""
 
-from __future__ import annotations
-
 import ast
 import csv
 import json

@@ -1,7 +1,5 @@
 """Ctrl-C while a command still starts: one line and the status 130, wherever the interrupt arrives."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

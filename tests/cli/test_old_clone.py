@@ -1,7 +1,5 @@
 """`key=value` commands in a clone of v-iashin/video_features: its configs, its checkpoints and its outputs."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

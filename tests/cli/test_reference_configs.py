@@ -1,7 +1,5 @@
 """The configuration files of the reference tool: `extract --config` and `main.py config=` read them alike."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 from typing import Any

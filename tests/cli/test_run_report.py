@@ -1,7 +1,5 @@
 """What a run prints at its start and end, and the cleanup after a failed start."""
 
-from __future__ import annotations
-
 import logging
 import re
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Startup imports: help pages and usage errors must not wait for heavy libraries."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """What the commands show in a terminal of 80 columns."""
 
-from __future__ import annotations
-
 import importlib.util
 import logging
 import re

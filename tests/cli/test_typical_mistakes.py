@@ -1,7 +1,5 @@
 """A newcomer's mistakes get the right hint, and an error calls a setting as the user did."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`weights list`: a table that fits the screen, and all details as JSON."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import fields
 from pathlib import Path

@@ -3,8 +3,6 @@
 A new command or text option fails `test_every_option_is_classified` until it is listed here.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import pickle

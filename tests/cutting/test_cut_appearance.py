@@ -1,7 +1,5 @@
 """How clips look: orientation, size, pixel aspect ratio and color, compared with what the ffmpeg command displays."""
 
-from __future__ import annotations
-
 import os
 import struct
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The audio of clips: in sync with the frames, with all of its channels, and from sources without video."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`cut` from a table to its clips. Unlike the other tests of this folder, this one needs no ffmpeg command."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import av

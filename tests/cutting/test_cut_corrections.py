@@ -1,7 +1,5 @@
 """A clip for a trainer has the frames that the models saw, and a plain excerpt keeps what it can declare."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

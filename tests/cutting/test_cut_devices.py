@@ -1,7 +1,5 @@
 """A clip has the frames, the times and the picture that its report says. ffprobe and ffmpeg read the clips."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

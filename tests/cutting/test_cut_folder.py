@@ -1,7 +1,5 @@
 """The output folder of `cut`: names, metadata.csv, resuming, failures, and files that must never be overwritten."""
 
-from __future__ import annotations
-
 import csv
 import errno
 import json

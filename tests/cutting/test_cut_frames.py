@@ -1,7 +1,5 @@
 """Which frames `cut` writes, and when they are displayed. The ffmpeg command makes the sources and reads the clips."""
 
-from __future__ import annotations
-
 import math
 import os
 import random

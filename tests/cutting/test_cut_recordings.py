@@ -1,7 +1,5 @@
 """Clips of recordings whose audio is empty, late or longer than the video, and of 360° and stereo video."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 The film has four shots of different brightness, and every caption and edit names the shot that it is about.
 """
 
-from __future__ import annotations
-
 import csv
 import random
 import re

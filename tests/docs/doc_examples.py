@@ -3,8 +3,6 @@
 tests/README.md lists what is substituted. If an example fails, fix the page.
 """
 
-from __future__ import annotations
-
 import hashlib
 import multiprocessing
 import re

@@ -1,7 +1,5 @@
 """The reading guide of docs/architecture.md agrees with the trace of a real `extract resnet`."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """The templates in docs/cluster, with a script in place of the command. See also test_ray.py."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """README and the documentation: every command parses, and every block of code runs or says `# Not tested:`."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The notebook for Colab runs from top to bottom with the model and a video of the demo."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs each line of the table of datasets in inputs.md, on small files in the published layouts."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

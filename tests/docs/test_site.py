@@ -1,7 +1,5 @@
 """The site builds without a warning, and every feature has a complete page."""
 
-from __future__ import annotations
-
 import ast
 import importlib
 import inspect

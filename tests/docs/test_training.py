@@ -1,7 +1,5 @@
 """The head of docs/training.md learns from class folders with a corrupt video, and ignores its batches' padding."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 from pathlib import Path

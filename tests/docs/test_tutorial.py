@@ -1,7 +1,5 @@
 """The tutorial works from an empty folder with CLIP's published weights, and prints what it shows. Skipped offline."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

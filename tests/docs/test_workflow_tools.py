@@ -1,7 +1,5 @@
 """The files of "Workflow tools", run by the real Snakemake, make and DVC. `make test-tools` installs the tools."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Each frame gets exactly the audio samples that play while it is displayed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from fractions import Fraction
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The default batch size follows the device and the size of the input. The GPUs here compute on the CPU."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Concurrency and batching: frames are decoded while the model runs; batches hold one video or several."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import threading

@@ -1,7 +1,5 @@
 """`box` gives every visual feature a region of the displayed frame."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The cache key of a converted model covers everything that affects its results."""
 
-from __future__ import annotations
-
 import inspect
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Copies of streams and extractors are checked like new ones, and leave the original as it was."""
 
-from __future__ import annotations
-
 from dataclasses import fields, replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """MPS is compared with the CPU before it is used. Here it computes on the CPU, with planted faults."""
 
-from __future__ import annotations
-
 import platform
 from collections.abc import Callable
 from pathlib import Path

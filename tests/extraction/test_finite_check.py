@@ -1,7 +1,5 @@
 """NaN and infinity in features: the feature fails, and the error lists the time steps."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

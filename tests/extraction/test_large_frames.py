@@ -1,7 +1,5 @@
 """Frames, windows and batches that are large in relation to `memory_limit`, and runs that are stopped meanwhile."""
 
-from __future__ import annotations
-
 import gc
 import threading
 import time

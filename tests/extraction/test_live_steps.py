@@ -1,7 +1,5 @@
 """`every` on a live source gives the steps of the same video in a file, as soon as their frames have arrived."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`min_change` embeds a frame only if it differs from the last embedded one, whose time step grows otherwise."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable
 from pathlib import Path

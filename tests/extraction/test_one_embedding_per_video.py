@@ -1,7 +1,5 @@
 """`per="video"`, and `extraction_total` for clips. A frame's level is its index."""
 
-from __future__ import annotations
-
 import re
 from fractions import Fraction
 from pathlib import Path

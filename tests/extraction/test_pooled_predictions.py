@@ -1,7 +1,5 @@
 """The predictions of a time step that pools several inputs. Expected values follow from the inputs, with PyTorch."""
 
-from __future__ import annotations
-
 import wave
 import weakref
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`frame_step`, `sampling`, `pad_to_square`, `mean`, `std`, `every`, `steps`, `window` and `anchor`."""
 
-from __future__ import annotations
-
 import weakref
 from fractions import Fraction
 from pathlib import Path

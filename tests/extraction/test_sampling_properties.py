@@ -1,7 +1,5 @@
 """Random choices of frames and time steps, against indexing with exact fractions."""
 
-from __future__ import annotations
-
 import math
 import random
 from bisect import bisect_right

@@ -1,7 +1,5 @@
 """With `segments`, no embedding uses input from outside its segment."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`segments="sentences"`: other features are computed per spoken sentence, and carry its text."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

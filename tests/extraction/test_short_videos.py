@@ -1,7 +1,5 @@
 """A built-in clip model gives a video that is shorter than a clip one embedding, filled as in its training."""
 
-from __future__ import annotations
-
 import json
 from fractions import Fraction
 from pathlib import Path

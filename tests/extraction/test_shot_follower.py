@@ -1,7 +1,5 @@
 """Features by shot are computed in the detector's decoding pass, with the results of a separate pass."""
 
-from __future__ import annotations
-
 import logging
 import random
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A clip model gets its trained rate at a variable frame rate too, and does not miss much of a video's end."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from itertools import accumulate
 from pathlib import Path

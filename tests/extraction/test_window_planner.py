@@ -1,7 +1,5 @@
 """The items of each window, compared with explicit lists and with brute force."""
 
-from __future__ import annotations
-
 import random
 from itertools import product
 

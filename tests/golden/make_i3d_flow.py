@@ -4,8 +4,6 @@ RAFT takes minutes for it. The record is RAFT's flow between the first 21 frames
 the levels to which I3D rounds the centre of it.
 """
 
-from __future__ import annotations
-
 import itertools
 import sys
 import tempfile

@@ -19,8 +19,6 @@ extra `tvl1`.
 `tests/settings/recipes/test_recipe_parity.py` compares them with ours.
 """
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 import sys

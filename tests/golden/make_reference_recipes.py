@@ -10,8 +10,6 @@ ffmpeg, opencv-python, resampy and soundfile.
 `tests/settings/recipes/test_recipe_parity.py` compares them with ours.
 """
 
-from __future__ import annotations
-
 import importlib
 import sys
 import tempfile

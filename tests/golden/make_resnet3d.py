@@ -13,8 +13,6 @@ Their code runs unchanged but for what needs a GPU, a file or a library that is 
 simplejson. All networks have stand-in weights, see `tests/support/models/synthetic_weights.py`.
 """
 
-from __future__ import annotations
-
 import io
 import itertools
 import json

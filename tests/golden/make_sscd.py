@@ -6,8 +6,6 @@ CHECKOUT is https://github.com/facebookresearch/sscd-copy-detection at 95902662f
 frames of bikes.mp4, prepared as `skew_320` of its README.
 """
 
-from __future__ import annotations
-
 import importlib
 import json
 import sys

@@ -13,8 +13,6 @@ The code also needs `pip install einops omegaconf`.
               `FeaturesUtils.encode_video_with_sync`
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -4,8 +4,6 @@ OpenCV takes seconds for each pair of frames. `tvl1_flow.npz` has the flow of th
 at THUMOS-14's frame size, as dense_flow's 8-bit levels, under the checksum of each pair.
 """
 
-from __future__ import annotations
-
 import itertools
 import zlib
 from pathlib import Path

@@ -10,8 +10,6 @@ its two functions are compiled alone, because the script imports decord.
                             frames_HEIGHTxWIDTH: every 8th row and column of `frames(HEIGHT, WIDTH)`, transformed
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import json

@@ -1,7 +1,5 @@
 """Annotation files find their videos, and recognize those that are already cut."""
 
-from __future__ import annotations
-
 import json
 import os
 from fractions import Fraction

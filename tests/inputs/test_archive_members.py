@@ -1,7 +1,5 @@
 """A video in an archive behaves like the same video in a file, and costs one pass over the archive."""
 
-from __future__ import annotations
-
 import io
 import json
 import shutil

@@ -1,7 +1,5 @@
 """An archive gives the same result as its unpacked folder, and a scan reports what it leaves out."""
 
-from __future__ import annotations
-
 import gzip
 import io
 import os

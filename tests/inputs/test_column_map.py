@@ -1,7 +1,5 @@
 """`column_map`: naming a table's columns, in every format and every command."""
 
-from __future__ import annotations
-
 import pickle
 from fractions import Fraction
 from pathlib import Path

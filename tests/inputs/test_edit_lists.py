@@ -1,7 +1,5 @@
 """EDL and OpenTimelineIO files, checked against OpenTimelineIO's own adapters."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A row that lacks a time, or whose start equals its end, costs only that row, and is reported."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tables for the setting `segments`: label files, which name no video, and tables whose times would be misread."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A LeRobot dataset as a list: one output per episode and camera, with one embedding per action."""
 
-from __future__ import annotations
-
 import pickle
 import random
 import shutil

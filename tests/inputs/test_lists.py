@@ -1,7 +1,5 @@
 """Lists of videos and the names of their outputs."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -1,7 +1,5 @@
 """Ultrasound loops, the tables of eye trackers, and the spellings of known columns."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tables and label rates in the forms that published datasets have."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 from typing import Any

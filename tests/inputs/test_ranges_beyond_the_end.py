@@ -1,7 +1,5 @@
 """A table's range that lies far beyond its video fails. Other late ranges end with the video."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A scan takes footage only, and real file names work. The layouts are those that the devices and programs write."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

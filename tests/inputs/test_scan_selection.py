@@ -1,7 +1,5 @@
 """Folders, archives and object storage each take a file, or report that they leave it out."""
 
-from __future__ import annotations
-
 import io
 import random
 import uuid

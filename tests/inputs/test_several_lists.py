@@ -1,7 +1,5 @@
 """Several `--from-list` options are one list."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 

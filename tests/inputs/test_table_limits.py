@@ -1,7 +1,5 @@
 """Oversized and deeply nested input is refused early, and Arrow's tables are read without pandas."""
 
-from __future__ import annotations
-
 import io
 import json
 import subprocess

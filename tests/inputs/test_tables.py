@@ -1,7 +1,5 @@
 """Tables and lists of videos: every format through every interface, errors, and path resolution."""
 
-from __future__ import annotations
-
 import csv
 import datetime
 import io

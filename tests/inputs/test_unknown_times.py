@@ -1,7 +1,5 @@
 """Tables whose times are in columns that are not recognized."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

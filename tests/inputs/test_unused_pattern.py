@@ -1,7 +1,5 @@
 """`pattern` selects within folders and archives. For other inputs, the run says that it has no effect."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

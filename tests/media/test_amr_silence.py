@@ -1,7 +1,5 @@
 """AMR comfort-noise and no-data frames are decoded as silence."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Archives are refused, whatever their name: FFmpeg would join the frames of their members."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Audio decoding: formats, timestamps, sample rates, channels and damaged files."""
 
-from __future__ import annotations
-
 import errno
 import io
 import logging

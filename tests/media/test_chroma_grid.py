@@ -1,7 +1,5 @@
 """A crop keeps the colors wherever it starts: the container's crop, and the box and the size of a clip."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 from typing import Any

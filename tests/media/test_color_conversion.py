@@ -1,7 +1,5 @@
 """Color conversion: BT.601 by default, as in OpenCV, or the tagged matrix, as in the ffmpeg command."""
 
-from __future__ import annotations
-
 import subprocess
 from fractions import Fraction
 from pathlib import Path

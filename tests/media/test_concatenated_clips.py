@@ -1,7 +1,5 @@
 """Segments and low rates match a full decode if parameter sets change mid-video or every packet is flagged as key."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from fractions import Fraction
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """Any file from `support/media/corpus.py` gives complete features or a one-line reason, and the run continues."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

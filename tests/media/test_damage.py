@@ -1,7 +1,5 @@
 """Frames damaged by packet loss are counted, dropped or rejected. A recording that was merely cut has none."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from fractions import Fraction
 from itertools import pairwise

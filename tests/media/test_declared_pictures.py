@@ -1,7 +1,5 @@
 """Frames follow what a file declares about their shape, fields, alpha and primaries. Similar files stay as they are."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """AVI stores no presentation times. Its frames still get the times at which they were encoded."""
 
-from __future__ import annotations
-
 import json
 from fractions import Fraction
 from pathlib import Path

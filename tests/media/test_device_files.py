@@ -1,7 +1,5 @@
 """Files from phones and cameras keep their length, and nothing in them is left out silently."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Downmixing to mono as `channels` specifies: layouts, ambisonics and channels that cancel out."""
 
-from __future__ import annotations
-
 import struct
 import subprocess
 import wave

@@ -1,7 +1,5 @@
 """An encrypted stream gives a clear error, never gray frames. The file's other streams remain readable."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Interlaced video: two fields give one frame, even if they are coded and stored as separate packets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from fractions import Fraction
 from functools import partial

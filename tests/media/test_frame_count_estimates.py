@@ -1,7 +1,5 @@
 """For files with a missing or wrong duration, the dry run predicts the frame count exactly or closely."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from fractions import Fraction
 from functools import partial

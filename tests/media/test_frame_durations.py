@@ -1,7 +1,5 @@
 """Frame durations: held frames, single frames, and gaps in which frames are missing."""
 
-from __future__ import annotations
-
 import struct
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Folders of frames with missing numbers or with few of 16 bits, and similar folders without a defect."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any

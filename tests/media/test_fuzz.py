@@ -1,7 +1,5 @@
 """A short run of the fuzzer, `support/stress/fuzz.py`, and tests of its parts."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

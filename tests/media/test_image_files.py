@@ -1,7 +1,5 @@
 """WebP, AVIF and HEIC images and animations are read completely or not at all. Pillow is the reference."""
 
-from __future__ import annotations
-
 import io
 import struct
 import sys

@@ -1,7 +1,5 @@
 """Real-world image folders: every image is read exactly once, or the error explains why not."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

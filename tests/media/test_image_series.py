@@ -1,7 +1,5 @@
 """Numbered series that overlap are separate videos."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from itertools import product

@@ -1,7 +1,5 @@
 """Joined MPEG streams keep their audio and their video together. In each part, a flash and a beep coincide."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """With `through_jpeg`, frames have the pixels of the JPEG files that BMT's `ffmpeg` command wrote."""
 
-from __future__ import annotations
-
 import zlib
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 The extractors in these tests return their input pixels. Expected frames and times come from a plain PyAV loop.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import random

@@ -1,7 +1,5 @@
 """No microphone is left out of the mono mix, and the audio belongs to the video. Each source has its own pitch."""
 
-from __future__ import annotations
-
 import wave
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Multipart MJPEG, as saved from an IP camera: no length, no index, and often no proper end."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -3,8 +3,6 @@
 All tests but one use a fake GPU: FFmpeg decodes on the CPU, and the frames are then laid out as on a GPU.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path

@@ -3,8 +3,6 @@
 The driver returns frames that the CPU decoded, so a real GPU's output is not tested here.
 """
 
-from __future__ import annotations
-
 import ctypes
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """By default, frames are those of a player. `decodes_differently` detects the videos for which that matters."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

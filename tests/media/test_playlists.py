@@ -1,7 +1,5 @@
 """HLS is read as the video that its segments were cut from. Other playlists are rejected with advice."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Behaviors that updates of PyAV have changed, and on which saved features depend."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 from typing import Any

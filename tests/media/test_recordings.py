@@ -1,7 +1,5 @@
 """Broadcasts that change their stream IDs, and audio that is secondary or empty. Each stream has its own pitch."""
 
-from __future__ import annotations
-
 from itertools import groupby, pairwise
 from pathlib import Path
 from typing import Any

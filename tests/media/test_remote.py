@@ -1,7 +1,5 @@
 """HTTP sources: the video is read, or the error explains what the server did."""
 
-from __future__ import annotations
-
 import io
 import logging
 import re

@@ -1,7 +1,5 @@
 """HDR, few bits in 16-bit samples, transparency and the container's crop."""
 
-from __future__ import annotations
-
 import shlex
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """Repeated frames, which a file may store as empty packets."""
 
-from __future__ import annotations
-
 import struct
 import subprocess
 from collections.abc import Callable, Collection

@@ -3,8 +3,6 @@
 The extractors in these tests return their input, pixels or audio samples, so the embeddings show what was read.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import os

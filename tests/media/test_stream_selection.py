@@ -3,8 +3,6 @@
 Each stream's frames have their own gray level, which identifies the stream.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Every way of seeking gives the frames of a plain decoding loop, even if only the first frame has what they need."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

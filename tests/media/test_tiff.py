@@ -1,7 +1,5 @@
 """TIFF: every page is a frame. Images are compared with Pillow's decoding, and with what was drawn."""
 
-from __future__ import annotations
-
 import io
 import struct
 import sys

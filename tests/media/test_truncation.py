@@ -1,7 +1,5 @@
 """Truncation is detected from a file's packets and last bytes, not from its declared duration."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Unreadable videos: one line names each file, the other videos are done, no partial files, exit status 1."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Color tags that FFmpeg's scaler refuses since version 7.1, on each path that converts frames."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 Most encoders in these tests are lossy, so frames are recognized by gray level. Times are compared exactly.
 """
 
-from __future__ import annotations
-
 import http.server
 import itertools
 import subprocess

@@ -3,8 +3,6 @@
 Every file is built from the same wave, so the expected samples are known.
 """
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """WAV files whose 32-bit sizes wrapped around at 4 GB are read to the end. Most tests wrap at 64 KB to stay small."""
 
-from __future__ import annotations
-
 import logging
 import struct
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Wrong headers and clock jumps: the decoded frames take precedence, and a warning reports the difference."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """YUV planes converted by PyTorch match FFmpeg's RGB exactly. Otherwise, a frame offers no planes."""
 
-from __future__ import annotations
-
 from itertools import combinations, product
 from pathlib import Path
 from tempfile import TemporaryDirectory

@@ -1,7 +1,5 @@
 """What `caption` and `ask` send to a tiny SmolVLM, and what they make of its replies."""
 
-from __future__ import annotations
-
 import gc
 import json
 import pickle

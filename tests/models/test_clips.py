@@ -1,7 +1,5 @@
 """Clip models: windowing, preprocessing parity with other libraries, settings and weights."""
 
-from __future__ import annotations
-
 import warnings
 from fractions import Fraction
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`continuous`: each time step is the mean of a speech encoder's states in its window, weighted by overlap."""
 
-from __future__ import annotations
-
 import difflib
 import subprocess
 import sys

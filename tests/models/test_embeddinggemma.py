@@ -1,7 +1,5 @@
 """EmbeddingGemma 2: embeddings of a tiny random model equal those that transformers computes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Optical flow: parity with torchvision, work shared between frame pairs, sizes, output files and previews."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Callable, Iterator

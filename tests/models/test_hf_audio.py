@@ -1,7 +1,5 @@
 """transformers audio encoders: features of tiny random models equal those that the library computes."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Image encoders: patches, class tokens and embeddings equal those that the libraries compute themselves."""
 
-from __future__ import annotations
-
 import errno
 import math
 from collections.abc import Callable

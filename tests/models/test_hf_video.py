@@ -1,7 +1,5 @@
 """transformers video encoders: features of tiny random models equal those that the library computes."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """I3D with `checkpoint=tfhub` pads like TensorFlow's `SAME`, for which timm's implementation is the reference."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

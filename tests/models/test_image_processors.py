@@ -1,7 +1,5 @@
 """transformers' image and video processors are reproduced without PyTorch, and stored embeddings stay valid."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

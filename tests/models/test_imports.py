@@ -1,7 +1,5 @@
 """Families import neither PyTorch nor their model libraries once the models' metadata is cached."""
 
-from __future__ import annotations
-
 import json
 import os
 import pkgutil

@@ -1,7 +1,5 @@
 """Class names, against the files of the checkpoints' authors. tests/PARITY.md lists those files."""
 
-from __future__ import annotations
-
 import hashlib
 from contextlib import nullcontext
 

@@ -1,7 +1,5 @@
 """RAFT's tiled correlation, and the warnings and errors about large or repeated frames."""
 
-from __future__ import annotations
-
 import multiprocessing
 import sys
 from fractions import Fraction

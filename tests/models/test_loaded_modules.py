@@ -1,7 +1,5 @@
 """The PyTorch modules that a `VideoModel` loads."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from pathlib import Path

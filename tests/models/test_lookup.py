@@ -1,7 +1,5 @@
 """A model can stand for its feature."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Every model matches the reference on the same synthetic weights and input, within 1e-4 of the largest value."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

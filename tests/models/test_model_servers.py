@@ -1,7 +1,5 @@
 """`caption` and `ask` with `server`, against a mock that has the faults of real servers."""
 
-from __future__ import annotations
-
 import base64
 import itertools
 import os

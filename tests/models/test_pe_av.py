@@ -1,7 +1,5 @@
 """PE-AV: audio-visual embeddings equal those that transformers computes for the same clip."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -4,8 +4,6 @@ At the video's own frame rate, the values agree closely. At any other rate, the 
 loss, so the tolerances are wider. A frame too late, or BGR instead of RGB, still exceeds the tolerances.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Collection, Sequence
 from itertools import pairwise

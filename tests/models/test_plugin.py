@@ -1,7 +1,5 @@
 """A family from another package needs only one module and an entry point. Expected values are computed by hand."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

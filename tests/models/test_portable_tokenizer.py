@@ -1,7 +1,5 @@
 """Converted open_clip tokenizers give the library's token IDs. Those of transformers are in test_warm_runs.py."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 See tests/support/models/published_forms.py.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Published weights from the Hugging Face Hub: features equal those of the authors' libraries. Needs the internet."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The feature `quality`: synthetic footage of known size, real clips in several encodings, and ffmpeg's loudness."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """`caption` and `ask` against real llama-server and real Ollama, with SmolVLM2-256M. `make test-servers` runs these."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -3,8 +3,6 @@
 `golden/make_resnet3d.py` generated the expected values.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import pickle

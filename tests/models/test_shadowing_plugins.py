@@ -1,7 +1,5 @@
 """What is installed keeps working if this package has the same name by now, and a warning says which one is used."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from pathlib import Path

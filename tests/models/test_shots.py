@@ -1,7 +1,5 @@
 """Shot detection with the published weights: parity with the authors' port, and a film with known edits."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from fractions import Fraction
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Every model runs on a simulated GPU, in full and half precision, on its family's preprocessed input."""
 
-from __future__ import annotations
-
 import pkgutil
 from collections.abc import Callable
 from typing import Any

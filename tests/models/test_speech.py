@@ -1,7 +1,5 @@
 """`speech` with the published whisper-tiny and Silero VAD, on real speech. Needs the Hugging Face Hub."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import json

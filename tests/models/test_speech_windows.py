@@ -1,7 +1,5 @@
 """The windows of `speech` cover all speech, for any pattern of pauses. A sample of 1 stands for speech here."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from typing import Any
 from unittest import mock

@@ -1,7 +1,5 @@
 """SSCD against its authors' code, see `golden/make_sscd.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

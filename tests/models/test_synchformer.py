@@ -1,7 +1,5 @@
 """Synchformer matches MMAudio's own code: see `tests/golden/make_synchformer.py`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from fractions import Fraction

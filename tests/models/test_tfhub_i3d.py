@@ -5,8 +5,6 @@ JunyaoHu/common_metrics_on_video_quality. The other expected value comes from a 
 and TensorFlow's `SAME` padding. These are not the weights of the reference tool's `i3d_rgb.pt`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

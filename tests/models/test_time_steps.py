@@ -1,7 +1,5 @@
 """With `every` or `steps`, built-in models give what they compute for each window alone."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

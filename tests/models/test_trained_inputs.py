@@ -3,8 +3,6 @@
 The expected values come from the sources that the models' cards name.
 """
 
-from __future__ import annotations
-
 from argparse import Namespace
 from collections.abc import Callable
 from fractions import Fraction

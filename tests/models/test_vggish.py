@@ -1,7 +1,5 @@
 """VGGish: spectrogram, model and quantization match the reference; windows, settings and commands."""
 
-from __future__ import annotations
-
 import json
 import logging
 import tracemalloc

@@ -1,7 +1,5 @@
 """VideoMAE V2: model and preprocessing match the authors' own code; windows, classes and settings."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

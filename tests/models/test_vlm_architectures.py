@@ -1,7 +1,5 @@
 """`caption` and `ask` equal a plain transformers script, with each architecture."""
 
-from __future__ import annotations
-
 import json
 import logging
 import shutil

@@ -1,7 +1,5 @@
 """For every architecture, a second CPU run gives PyTorch's results without importing any model library."""
 
-from __future__ import annotations
-
 import io
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Arrays without metadata, as v-iashin/video_features writes them, are replaced only with `overwrite`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

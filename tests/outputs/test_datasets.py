@@ -1,7 +1,5 @@
 """Dataset formats: shards are complete, hold each video once, and equal what was extracted."""
 
-from __future__ import annotations
-
 import gc
 import io
 import subprocess

@@ -3,8 +3,6 @@
 The property is tested for each kind of file, each edit that its format allows, and each second command.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """`FileSink`: file contents and names, reuse of complete outputs, and atomic writes."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import pickle

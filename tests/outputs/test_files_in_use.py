@@ -1,7 +1,5 @@
 """On Windows, a file that a virus scanner has open cannot be renamed, replaced or removed."""
 
-from __future__ import annotations
-
 import errno
 import threading
 from collections import Counter

@@ -1,7 +1,5 @@
 """A write that the system refuses ends in one error. A limit on the file size stands for a full disk or a quota."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Damaged outputs are recomputed: by a plain rerun if a file does not open, and with `verify` if the data is wrong."""
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

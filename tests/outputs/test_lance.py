@@ -1,7 +1,5 @@
 """The shards of `save_lance` form one Lance dataset, whatever happened while they were written."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A long video's predictions can exceed the size that libraries accept in a safetensors header or Parquet footer."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Outputs of commit 4e76200 in every format, locally and in object storage, are skipped, read and converted."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Outputs of version 0.1.0 are skipped, and its run log is still readable."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

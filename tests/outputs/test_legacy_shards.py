@@ -7,8 +7,6 @@ Never regenerate it.
     colour-….tar       the same videos, named `__intro` and `__x__`, which are also their keys
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Line breaks and other control characters in names and texts stay within their line or cell."""
 
-from __future__ import annotations
-
 import csv
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`load_features` and `iter_features`, on local folders, object storage and outputs of the reference tool."""
 
-from __future__ import annotations
-
 import dataclasses
 import gc
 import json

@@ -1,7 +1,5 @@
 """Older metadata means what it meant when it was saved, and newer metadata is refused."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Videos and outputs in object storage: a bucket on a local S3 server."""
 
-from __future__ import annotations
-
 import builtins
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """What a listing says about the outputs that it leaves out, and `open_index(strict=True)`."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The limit of open files: reaching it is never blamed on a file."""
 
-from __future__ import annotations
-
 import gc
 import os
 import pickle

@@ -1,7 +1,5 @@
 """Packing loses and mixes up nothing, whatever else happens in the folder."""
 
-from __future__ import annotations
-
 import gc
 import os
 import shutil

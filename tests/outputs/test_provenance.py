@@ -1,7 +1,5 @@
 """Output metadata survives a JSON round trip, including that of older and newer versions."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Files for `torch.load`, from the format `pt` and from recipes, and integers in every format."""
 
-from __future__ import annotations
-
 import errno
 import io
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Two regions of one recording, under two IDs, are two items."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Repeating the commands over the outputs of a release skips every video, changes no file and reads the same values."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

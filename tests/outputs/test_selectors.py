@@ -1,7 +1,5 @@
 """Every reader accepts the names that `extract` accepts, and a wrong call names one that works."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The metadata has the width and height of the source."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

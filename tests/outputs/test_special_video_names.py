@@ -1,7 +1,5 @@
 """Any video name is safe in every format, locally and in object storage."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

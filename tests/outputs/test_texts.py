@@ -1,7 +1,5 @@
 """Texts and videos without time steps survive every format, reader and conversion."""
 
-from __future__ import annotations
-
 import json
 import logging
 import pickle

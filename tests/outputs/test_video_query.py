@@ -1,7 +1,5 @@
 """`load_features` finds a video by the paths that `extract` printed."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from pathlib import Path

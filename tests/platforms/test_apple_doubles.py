@@ -1,7 +1,5 @@
 """On exFAT disks and in archives, macOS keeps the attributes of each file NAME in `._NAME`. Those change no result."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

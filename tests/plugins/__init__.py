@@ -1,7 +1,5 @@
 """Model families without learned weights, written as docs/plugins.md describes, for tests of everything else."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

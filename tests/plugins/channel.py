@@ -1,7 +1,5 @@
 """Channel: the mean of one color channel. Its models are named like those of timm and the Hub."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

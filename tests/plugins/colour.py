@@ -1,7 +1,5 @@
 """Colour: the mean of each colour channel of a picture, 0 … 255, and the height and width of the picture."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """`speech` without a model: the level of each half second of audio is the number of a word."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar

@@ -1,7 +1,5 @@
 """Loudness: the root mean square of every tenth of a second of sound."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

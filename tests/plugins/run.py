@@ -4,8 +4,6 @@ Reads JSON from standard input: {group name: {paths, output_path, settings of co
 JSON for each video with the result of the dry run, then a line for each video and feature with the outcome.
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import sys

@@ -1,7 +1,5 @@
 """Slow caption: `caption` with a pause before each token, for which it adds a byte to the file `tokens`."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Any

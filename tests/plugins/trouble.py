@@ -11,8 +11,6 @@ TROUBLE_SECONDS: the time that every other picture takes
 TROUBLE_TRACE: a file that gets a line for each other picture: the process ID, red (the video) and green (the frame)
 """
 
-from __future__ import annotations
-
 import ctypes
 import logging
 import os

@@ -1,7 +1,5 @@
 """`align`, against values that were worked out by hand or by brute force."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """What results print in Python and in notebooks."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -1,7 +1,5 @@
 """`Features`: embeddings, time ranges, names, DataFrames and reprs, in memory and in every saved form."""
 
-from __future__ import annotations
-
 import math
 import pickle
 import sys

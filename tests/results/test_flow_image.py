@@ -1,7 +1,5 @@
 """The color coding of optical flow, compared with torchvision's."""
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 import pytest

@@ -1,7 +1,5 @@
 """Lanes: features reduced to colors and curves over time."""
 
-from __future__ import annotations
-
 import io
 from dataclasses import replace
 from typing import Any

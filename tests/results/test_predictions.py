@@ -1,7 +1,5 @@
 """Predictions as text."""
 
-from __future__ import annotations
-
 from video_features.results import ClassScore, Prediction, format_predictions
 
 

@@ -1,7 +1,5 @@
 """Words become text, sentences and subtitle cues."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import accumulate, pairwise
 

@@ -1,7 +1,5 @@
 """The Python API: extract, load and list_models, with settings, predictions and timestamps."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import re
 import sys

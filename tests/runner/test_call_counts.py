@@ -1,7 +1,5 @@
 """The load on a file server or on object storage, as counts of calls for each further video."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import closing

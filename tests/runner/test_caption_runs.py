@@ -1,7 +1,5 @@
 """Runs of `caption` and `ask` in processes, and beside users' models of the same names."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

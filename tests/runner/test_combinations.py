@@ -3,8 +3,6 @@
 `COMBINATION_SEEDS=2000 pytest tests/runner/test_combinations.py` tries more of them.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Outputs of commit 4e76200 count as done, unless it has decoded their file incorrectly."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """A dry run predicts what an extraction returns."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from fractions import Fraction
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`fast`: what it chooses on each device, what it records, and that its folders resume on any machine."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import nullcontext
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Runs on file systems that lack the guarantees of ext4."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

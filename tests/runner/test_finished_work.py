@@ -1,7 +1,5 @@
 """Progress counts what the model has computed, and not what the decoder has read ahead."""
 
-from __future__ import annotations
-
 import threading
 
 import numpy as np

@@ -1,7 +1,5 @@
 """What commands cost on a folder that was seen before, as counts, and that its catalog changes no answer."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import shutil

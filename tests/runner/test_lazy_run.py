@@ -1,7 +1,5 @@
 """What `extract` and `convert` return: a generator of outcomes that says what has run, and has `run`."""
 
-from __future__ import annotations
-
 import logging
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

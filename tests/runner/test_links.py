@@ -1,7 +1,5 @@
 """A link keeps its own path, as in the Hub's cache, git-annex, DVC and hand-made splits."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

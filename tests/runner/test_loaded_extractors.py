@@ -1,7 +1,5 @@
 """`extract`, `plan` and `embed_text` take an extractor from `load` in place of a feature name."""
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Many time ranges of a file cost about one pass, and each has the values of that range decoded from the start."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """Visual features of an audio-only file, and audio features of a silent video, in a run with both kinds."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

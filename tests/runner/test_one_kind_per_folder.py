@@ -1,7 +1,5 @@
 """A model's folder holds one kind of value: a run that would add another stops, and readers refuse a mixture."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A video has one output per model, however it was given."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which outputs of S3D and I3D from before revision 15 are outdated."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

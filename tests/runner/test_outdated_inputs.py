@@ -1,7 +1,5 @@
 """An old output is outdated only if its input needs a correction. Reference commands say what they left uncorrected."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Outputs that a correction changes are conflicts, and are the only ones that `overwrite` recomputes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The progress display on a terminal, in a log file and in a notebook."""
 
-from __future__ import annotations
-
 import os
 import sys
 import types

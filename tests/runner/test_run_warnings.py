@@ -1,7 +1,5 @@
 """What a run reports once: ignored color tags, columns and prompts, and kept outputs."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 from typing import Any

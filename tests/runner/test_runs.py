@@ -1,7 +1,5 @@
 """Runs that share one output folder: the run log, resuming, claims, status and write errors."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """URL credentials appear in no file, output line or log message."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

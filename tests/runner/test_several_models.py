@@ -1,7 +1,5 @@
 """Several models of one feature in one run. Each model of the plug-in `channel` returns the mean of one channel."""
 
-from __future__ import annotations
-
 import json
 import pickle
 import subprocess

@@ -1,7 +1,5 @@
 """Videos of one file name in several folders keep their own outputs, and nobody gets the wrong one silently."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

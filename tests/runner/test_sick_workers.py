@@ -1,7 +1,5 @@
 """A fault of a device or a machine fails no healthy video, and a failure can be diagnosed. See also test_ray.py."""
 
-from __future__ import annotations
-
 import subprocess
 from collections import Counter
 from collections.abc import Iterator

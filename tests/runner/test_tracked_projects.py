@@ -1,7 +1,5 @@
 """Runs in projects that other tools copy, link into a store and delete outputs from."""
 
-from __future__ import annotations
-
 import csv
 import json
 import os

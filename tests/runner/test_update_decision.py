@@ -1,7 +1,5 @@
 """The table of the update decision: what is stored under a name, and the action that follows."""
 
-from __future__ import annotations
-
 import errno
 from dataclasses import replace
 from pathlib import Path

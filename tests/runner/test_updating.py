@@ -1,7 +1,5 @@
 """An output folder follows its videos when they are moved, renamed, touched, copied, changed and deleted."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import hashlib

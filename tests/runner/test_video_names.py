@@ -1,7 +1,5 @@
 """Video names with deceptive characters, or that are too long for their output files."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from pathlib import Path

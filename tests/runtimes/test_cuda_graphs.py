@@ -1,7 +1,5 @@
 """When forward passes are replayed as CUDA graphs. test_cuda_stub.py captures real ones, which have no values."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Memory, waits and kernel launches of PyTorch's real CUDA build, on the stub of `support/cuda_stub`."""
 
-from __future__ import annotations
-
 import gc
 import os
 import re

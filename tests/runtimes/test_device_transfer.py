@@ -1,7 +1,5 @@
 """Host-to-GPU copies. CUDA is a mock that records its calls, and the values stay on the CPU."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 from unittest import mock

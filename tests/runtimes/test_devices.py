@@ -1,7 +1,5 @@
 """Device discovery, without importing PyTorch if there is no GPU, and detection of fatal GPU errors."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The check of a converted model gives the same verdict whatever the video starts with."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """A model is converted to OpenVINO at its first batch. Only an extractor from `load` does not wait for that."""
 
-from __future__ import annotations
-
 import logging
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """What other threads may do on a device during a forward pass."""
 
-from __future__ import annotations
-
 import threading
 import weakref
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Values through `--device cuda`, on the stub's computing GPU, against plain PyTorch on the CPU."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Which models may be replayed as CUDA graphs. test_cuda_stub.py counts the captures of real runs."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import pkgutil

@@ -1,7 +1,5 @@
 """The memory budget between pipeline stages, and its default limit."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Which GPUs a run uses, on simulated machines: a driver, its GPUs, and a build of PyTorch."""
 
-from __future__ import annotations
-
 import ctypes
 import logging
 import shlex

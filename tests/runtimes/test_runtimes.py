@@ -1,7 +1,5 @@
 """Runtimes: selection, agreement of results, the disk cache, and fallbacks."""
 
-from __future__ import annotations
-
 import copy
 import json
 import logging

@@ -1,7 +1,5 @@
 """How many cores are used: as many as PyTorch would use, found without importing PyTorch."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

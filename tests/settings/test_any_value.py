@@ -1,7 +1,5 @@
 """Any value of any setting is refused with a reason, or gives a run of bounded memory. Values come from hypothesis."""
 
-from __future__ import annotations
-
 import dataclasses
 import math
 import typing

@@ -1,7 +1,5 @@
 """Choices come from `Literal` annotations. Plug-ins that declare them on `str` settings keep working."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Literal
 

@@ -1,7 +1,5 @@
 """Configuration files: templates, files given with --config and config=, and the settings that a run used."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

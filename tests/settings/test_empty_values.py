@@ -1,7 +1,5 @@
 """Scripts pass empty values for shell variables that are unset: these count as not set, and a warning names them."""
 
-from __future__ import annotations
-
 import logging
 from pathlib import Path
 

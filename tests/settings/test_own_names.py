@@ -1,7 +1,5 @@
 """A plug-in keeps a name that a shared setting has too, whichever of its bases declares it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any, Literal

@@ -1,7 +1,5 @@
 """The type of a setting decides what a value means, wherever it is written: `yes`, `12:30`, `007`, `null`."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from dataclasses import dataclass

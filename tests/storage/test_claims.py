@@ -1,7 +1,5 @@
 """Claims: mutual exclusion, takeover, and the holder that `status` reports."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

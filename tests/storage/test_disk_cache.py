@@ -1,7 +1,5 @@
 """The disk cache: entries are used only for the same arguments, versions and code, and never if corrupt."""
 
-from __future__ import annotations
-
 import importlib
 import json
 import os

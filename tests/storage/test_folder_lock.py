@@ -1,7 +1,5 @@
 """The folder lock in object storage: one holder at a time, and dead processes do not block it."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from contextlib import AbstractContextManager, ExitStack

@@ -1,7 +1,5 @@
 """The `Storage` contract, locally and in object storage: locking, unusual names, and large folders."""
 
-from __future__ import annotations
-
 import errno
 import os
 import socket

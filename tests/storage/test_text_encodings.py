@@ -1,7 +1,5 @@
 """Every reader of user-supplied text accepts the common encodings and line endings."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Our own files stay ours after a checkout on Windows, a full disk or a kill."""
 
-from __future__ import annotations
-
 import errno
 from contextlib import closing
 from pathlib import Path

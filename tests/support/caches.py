@@ -3,8 +3,6 @@
 Only a test marked `downloads` sees the machine's cache of the Hugging Face Hub, so that checkpoints are fetched once.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import runpy

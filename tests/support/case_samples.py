@@ -1,7 +1,5 @@
 """The marker `sample`, which spreads the cases of a parametrized test over the tiers of tests/README.md."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

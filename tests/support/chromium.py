@@ -1,7 +1,5 @@
 """Opens the viewer in Chromium, if it is installed (`apt install chromium`). Playback is also tested in Firefox."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """What tests need in order to run on every operating system and CPU, and with old dependencies."""
 
-from __future__ import annotations
-
 import ctypes
 import importlib.util
 import os

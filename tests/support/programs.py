@@ -1,7 +1,5 @@
 """Skips a test that needs an optional program, such as `ffmpeg`, on a machine that lacks it."""
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Runs commands and extractions in the test's own process."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -3,8 +3,6 @@
 The datasets are imitated in two or three lines: their columns and spelling, not their content.
 """
 
-from __future__ import annotations
-
 import io
 import json
 from dataclasses import dataclass

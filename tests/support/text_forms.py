@@ -3,8 +3,6 @@
 `READABLE` gives the same result everywhere. `REFUSED` is another encoding, which no reader may guess silently.
 """
 
-from __future__ import annotations
-
 import codecs
 from collections.abc import Callable
 

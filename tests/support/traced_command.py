@@ -3,8 +3,6 @@
 python traced_command.py CALLS.json ARGUMENT…
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

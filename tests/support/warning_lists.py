@@ -1,7 +1,5 @@
 """Checks of a whole list of warnings. An assertion that one phrase is absent would survive any rewording."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

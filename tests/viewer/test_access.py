@@ -1,7 +1,5 @@
 """Only the printed URL, or the link that `--open` passes to the browser, admits a client."""
 
-from __future__ import annotations
-
 import os
 import sys
 import urllib.request

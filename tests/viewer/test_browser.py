@@ -1,7 +1,5 @@
 """The viewer in a real browser: Chromium, if it is installed (`apt install chromium`)."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from functools import partial

@@ -1,7 +1,5 @@
 """Captions and answers in the viewer and its static export, in Chromium."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Boxes and keypoints: in the player, in thumbnails and as queries. Positions are compared with painted pixels."""
 
-from __future__ import annotations
-
 import base64
 import io
 import re

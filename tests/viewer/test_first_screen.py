@@ -1,7 +1,5 @@
 """The viewer's start page in Chromium: the grid, scrubbing, the panels, and what a first search says."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The viewer's checks of a folder read little, and repeat nothing."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import Mock

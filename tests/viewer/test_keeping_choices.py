@@ -1,7 +1,5 @@
 """What the user has chosen survives a run, a reload and Back, and the list of videos agrees with its cards."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """At each time, a lane shows the time steps that cover it, or nothing."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """`search` and the viewer list each video once, where it is now, and match its names as the other commands do."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """An action either works or is disabled with a reason, and an error page has a way out."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The player shows the frame of the time on the timeline, and the URL and the keys keep to it."""
 
-from __future__ import annotations
-
 import io
 import math
 import shutil

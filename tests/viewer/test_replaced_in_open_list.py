@@ -1,7 +1,5 @@
 """The downloads of a list that was open before its video was replaced."""
 
-from __future__ import annotations
-
 import io
 import json
 import zipfile

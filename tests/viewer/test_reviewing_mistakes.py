@@ -1,7 +1,5 @@
 """Reviewing a table's mistakes: scenes, the timeline's bars, colors, next and previous, and the start page's labels."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """Searching in the viewer, in Chromium: saving and cutting results, returning to them, and spoken words."""
 
-from __future__ import annotations
-
 import io
 import json
 import shutil

@@ -1,7 +1,5 @@
 """The search index is built once, and agrees with a brute-force search."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The viewer's search has the hits of `search`, names what it leaves out, and saves what is checked."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The page of `view -o` holds nothing private."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import av

@@ -1,7 +1,5 @@
 """Lists, lanes and counts hold what was extracted, and the exports hold what the lists show."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The tables of `--segments` on the start page: counts, confusions, colors, filters and saved mistakes."""
 
-from __future__ import annotations
-
 import io
 import json
 import zipfile

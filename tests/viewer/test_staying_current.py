@@ -1,7 +1,5 @@
 """What a page shows is current, or the page says that it is not."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Previews of videos that browsers do not play, and what happens when one cannot be encoded."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

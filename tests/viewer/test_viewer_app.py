@@ -1,7 +1,5 @@
 """The viewer's endpoints."""
 
-from __future__ import annotations
-
 import csv
 import hashlib
 import http.client

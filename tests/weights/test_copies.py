@@ -1,7 +1,5 @@
 """ResNet's weights come from timm's copy on the Hub if torchvision's file is neither cached nor reachable."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

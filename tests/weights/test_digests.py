@@ -1,7 +1,5 @@
 """Hashes are cached for unchanged files, and recomputed for every file that changed."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

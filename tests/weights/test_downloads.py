@@ -1,7 +1,5 @@
 """Downloads from a local server: verification, resuming, locking between processes, and progress."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import http.server

@@ -1,7 +1,5 @@
 """The first download of each kind of Hub model by a user without a token, and later runs that need no Hub."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

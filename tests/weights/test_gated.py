@@ -1,7 +1,5 @@
 """A gated model is marked, and its download error explains how to get access."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The cache of the Hugging Face Hub, compared with what its library finds in it."""
 
-from __future__ import annotations
-
 import hashlib
 import importlib.util
 import os

@@ -1,7 +1,5 @@
 """Files that are refused as weights: other kinds of files, damaged files, and tensors with NaN or infinity."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import socket

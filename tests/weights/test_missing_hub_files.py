@@ -1,7 +1,5 @@
 """An optional file that a repository lacks is requested only once. An outage does not count as lacking it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """A checkpoint of another variant of the same family is rejected, and the error names the variant that it fits."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Offline: a one-line error within seconds that names the missing file and the next step, and no leftovers."""
 
-from __future__ import annotations
-
 import http.server
 import socket
 import threading

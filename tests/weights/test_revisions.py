@@ -1,7 +1,5 @@
 """Hub models at a revision, `OWNER/NAME@REVISION`, served by a mock Hub with two commits."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Sharded checkpoints as `huggingface_hub` writes them: strict reading, complete downloads, and a combined hash."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """A SOCKS proxy in the environment is skipped, or else the error names its variable."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import socket

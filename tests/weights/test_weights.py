@@ -1,7 +1,5 @@
 """Weights: downloads from a local server, verification, and strict loading."""
 
-from __future__ import annotations
-
 import hashlib
 import http.server
 import os

@@ -4,8 +4,6 @@ This is a readers-writer lock: any number of threads may be in `gpu_work`, or on
 Forward passes need not take it, because a capture is part of a forward pass, and only one runs at a time.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@
 C module `_csv`, so a second instance of that module has its own limit, and the host program's is left alone.
 """
 
-from __future__ import annotations
-
 import importlib.util
 from functools import cache
 from types import ModuleType

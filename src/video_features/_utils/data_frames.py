@@ -1,7 +1,5 @@
 """Recognizes DataFrames without importing their libraries. Iterating over a DataFrame gives columns, not rows."""
 
-from __future__ import annotations
-
 from typing import Any, Protocol, TypeIs
 
 from ..errors import SettingsError

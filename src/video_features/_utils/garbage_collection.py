@@ -1,7 +1,5 @@
 """Keeps Python's garbage collector from slowing down a process that imports large libraries, and frees its heap."""
 
-from __future__ import annotations
-
 import ctypes
 import gc
 import sys

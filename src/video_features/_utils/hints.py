@@ -4,8 +4,6 @@ Some settings have two names, such as `fps` and `extraction_fps`. A message uses
 the name that the help shows.
 """
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

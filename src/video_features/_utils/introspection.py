@@ -3,8 +3,6 @@
 Evaluating an annotation raises NameError if it has a name that is imported only under `TYPE_CHECKING`.
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 import types

@@ -1,7 +1,5 @@
 """Debug logging, and the logging setup that the commands and their worker processes share."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

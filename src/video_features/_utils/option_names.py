@@ -1,7 +1,5 @@
 """Maps settings to their command-line options and to their short aliases, such as `fps` for `extraction_fps`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ..messages import ALIASES

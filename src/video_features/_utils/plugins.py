@@ -1,7 +1,5 @@
 """Discovery of model families and output formats: built-in modules and entry points."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import logging
 import pkgutil

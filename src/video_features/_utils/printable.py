@@ -1,7 +1,5 @@
 """A list and a dict whose `repr` is a custom report. pickle and YAML save them as a plain list and dict."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Facts about this process: its CPU and cgroup limits, and who started it. Also the hooks that run on a fork."""
 
-from __future__ import annotations
-
 import ctypes
 import logging
 import math

@@ -1,7 +1,5 @@
 """`ReadAhead`: runs an iterator in a thread, so that the consumer can do other work while the iterator blocks."""
 
-from __future__ import annotations
-
 import contextvars
 import threading
 from collections import deque

@@ -1,7 +1,5 @@
 """Handling of Ctrl-C (SIGINT), SIGTERM and SIGHUP, and cooperative cancellation of threads."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Writes standard JSON, which parsers in other languages accept."""
 
-from __future__ import annotations
-
 import json
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """Formats tables as aligned text for terminals and as HTML for notebooks, and fits text to a terminal's width."""
 
-from __future__ import annotations
-
 import html
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Recover the settings of the model that produced saved features."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

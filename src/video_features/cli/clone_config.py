@@ -1,7 +1,5 @@
 """Reads `configs/FEATURE.yml` for a `key=value` command that runs in a clone of v-iashin/video_features."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Mapping

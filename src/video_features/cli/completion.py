@@ -1,7 +1,5 @@
 """Shell completion, and the options and arguments that several commands share. Must not import heavy libraries."""
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Logging setup, error messages and exit statuses of the command lines."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

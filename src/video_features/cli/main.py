@@ -3,8 +3,6 @@
 Commands import heavy modules lazily, so that `--help` is fast.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

@@ -4,8 +4,6 @@ Values are YAML, as in an OmegaConf dotlist: `extraction_fps=null`, `video_paths
 quotes are interpreted here; the settings parse the rest.
 """
 
-from __future__ import annotations
-
 import difflib
 import logging
 import re

@@ -1,7 +1,5 @@
 """Keeps a failure that many videos share from filling the screen."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import click

@@ -1,7 +1,5 @@
 """Warns if an option that takes one value is given several. The last value is used."""
 
-from __future__ import annotations
-
 import copy
 import json
 import logging

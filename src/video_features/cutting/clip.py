@@ -1,7 +1,5 @@
 """The data classes of `cut`: its settings, and a clip before and after it is cut."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field, fields

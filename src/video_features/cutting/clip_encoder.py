@@ -1,7 +1,5 @@
 """Encodes one clip: H.264 and AAC in MP4, or FLAC for a source without video. Some audio needs another codec."""
 
-from __future__ import annotations
-
 import logging
 import math
 import sys

@@ -5,8 +5,6 @@ clips, in the form of Hugging Face's `videofolder`. Neither has an absolute path
 macOS and Windows.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Matches the clips in a folder's journal with the sources of a run, which may have moved."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections import defaultdict

@@ -8,8 +8,6 @@ A text belongs to its footage:
                                                    `overwrite`, is renamed to .edited
 """
 
-from __future__ import annotations
-
 import codecs
 import json
 import logging

@@ -1,7 +1,5 @@
 """Copies the clips of one source without re-encoding: one pass indexes the packets, and a second writes them."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """`cut`, and the job behind it: plans a file for each row, skips finished clips, and cuts the rest source by source."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections import Counter, defaultdict

@@ -1,7 +1,5 @@
 """Finds the clips that a bug of an older release has affected, from their source."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 

@@ -1,7 +1,5 @@
 """Describes the clips of a run, for the command and for Python."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

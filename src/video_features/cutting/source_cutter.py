@@ -1,7 +1,5 @@
 """Opens one source, and cuts all of its clips."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Callable, Generator, Iterator, Sequence

@@ -6,8 +6,6 @@
 A later run hashes the folders around its own sources, and so recovers the full paths.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

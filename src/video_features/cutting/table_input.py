@@ -1,7 +1,5 @@
 """Reads the rows to cut, with the paths of their videos under `video_root`."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterable, Mapping, Sequence

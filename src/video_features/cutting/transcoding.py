@@ -5,8 +5,6 @@ rows       [--a--)  [--b--)                        [--d--)
 decoded  K---------------->      seek          K--------->        K: keyframe
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing

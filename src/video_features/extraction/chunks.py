@@ -1,7 +1,5 @@
 """`Chunk`: consecutive frames, audio windows or embeddings, which travel together with one array of times."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

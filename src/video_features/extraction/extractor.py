@@ -1,7 +1,5 @@
 """`ExtractorCore`: the models and settings of one feature, ready to run."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Generator, Mapping, Sequence

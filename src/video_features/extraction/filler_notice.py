@@ -5,8 +5,6 @@ of a default frame rate. A second warning is about time steps that are closer to
 a third about windows that give a speech encoder too little context.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

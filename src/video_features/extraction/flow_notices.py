@@ -1,7 +1,5 @@
 """Warnings about optical flow, each logged once per run or loaded extractor."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

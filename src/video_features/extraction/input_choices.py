@@ -1,7 +1,5 @@
 """Applies the user's choice of frames, normalization and time steps to any model, and rejects unsupported choices."""
 
-from __future__ import annotations
-
 import importlib.util
 from collections.abc import Sequence
 from dataclasses import replace

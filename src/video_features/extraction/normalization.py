@@ -1,7 +1,5 @@
 """Applies the shared setting `normalize` to the streams of any extractor."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import numpy as np

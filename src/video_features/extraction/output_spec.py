@@ -3,8 +3,6 @@
 `ExtractorCore.output_spec` is used by dry runs, recipes and `doctor`, and to check arrays saved without metadata.
 """
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence

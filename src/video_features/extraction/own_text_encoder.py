@@ -1,7 +1,5 @@
 """The text encoder of a user's model: its method `embed_texts(self, model, texts)`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`Stream`: one output of a feature, computed by one model."""
 
-from __future__ import annotations
-
 import copy
 import math
 from collections.abc import Callable, Iterable, Mapping, Sequence

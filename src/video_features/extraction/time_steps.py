@@ -1,7 +1,5 @@
 """Timestamped embeddings, and how the output of a window is split into time steps."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """The warning that captions were cut off at `max_tokens`."""
 
-from __future__ import annotations
-
 from ..messages import Hint, Message
 from ..model_info.feature_traits import get_traits
 from ..results import Features

@@ -1,7 +1,5 @@
 """Logs a warning about a model once per run or loaded extractor, however many videos cause it."""
 
-from __future__ import annotations
-
 import logging
 
 from ..messages import LOG_TOPIC

@@ -3,8 +3,6 @@
 For example, two rows may have the same video and time range, and the bounding boxes of two different animals.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import OrderedDict
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Opens a single video from Python. Used by the public `open_video` and by `Extractor`."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from dataclasses import fields

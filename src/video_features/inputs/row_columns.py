@@ -3,8 +3,6 @@
 Reads of `video.path` and `video.name` are tracked in the same way, as two pseudo-columns.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 from collections.abc import Iterator, Mapping

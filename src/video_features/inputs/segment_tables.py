@@ -10,8 +10,6 @@ Columns are typed as by `pandas.read_csv`, except that IDs and file names always
     float    text    text     text, including NA
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

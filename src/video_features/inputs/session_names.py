@@ -1,7 +1,5 @@
 """Finds the outputs that releases up to 0.15 named after a URL's session, such as `video;jsessionid=1F3A_clip.npy`."""
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Suggests an existing file for a mistyped path."""
 
-from __future__ import annotations
-
 import difflib
 import mimetypes
 import os

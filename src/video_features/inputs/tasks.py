@@ -1,7 +1,5 @@
 """Turns videos into tasks: looks up each file, assigns it to a `--shard`, and gives it a unique output name."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence

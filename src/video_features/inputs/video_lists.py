@@ -4,8 +4,6 @@ Text files may be UTF-8, or else UTF-16 or UTF-32 with a byte order mark. Other 
 of an existing file, because Linux allows any bytes there.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import logging

@@ -1,7 +1,5 @@
 """Expands paths, folders and glob patterns into videos."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -4,8 +4,6 @@ Pixels prove little: a video may begin with black or opaque frames. So this comp
 video's keyframes, where its tags, size and interlacing can change. Only transparency is compared frame by frame.
 """
 
-from __future__ import annotations
-
 import weakref
 import zlib
 from collections.abc import Collection, Iterator

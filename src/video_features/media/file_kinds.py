@@ -1,7 +1,5 @@
 """The file suffixes of video, audio and images, and the classification of a file by its name or its first bytes."""
 
-from __future__ import annotations
-
 import logging
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """Detects the sources that releases up to 0.16 gave other frames or other audio with the same options."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import IO

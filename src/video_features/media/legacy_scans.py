@@ -1,7 +1,5 @@
 """Detects the files whose holes or joined parts releases up to 0.17 read wrongly. Each check reads all packets."""
 
-from __future__ import annotations
-
 import logging
 
 from .._utils.logs import log_and_ignore

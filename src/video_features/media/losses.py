@@ -1,7 +1,5 @@
 """The limits on what a file may lose to damage, and the warnings that say what was lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from fractions import Fraction
 from typing import NamedTuple

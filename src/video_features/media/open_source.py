@@ -1,7 +1,5 @@
 """Picks the reader for a file, a URL, a member of an archive, an image folder or a video in memory."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Names what a player would correct in a source that is read as it is stored."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 Times are exact, and relative to the start of the container.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

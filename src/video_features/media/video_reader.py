@@ -8,8 +8,6 @@ With a time range, indices count from the range's first frame, whereas times sti
     frame_seconds                    0.08  0.12  0.16
 """
 
-from __future__ import annotations
-
 import operator
 import os
 from collections import defaultdict

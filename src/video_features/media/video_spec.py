@@ -1,7 +1,5 @@
 """`Video`: a video, or a segment of one, as the user specifies it."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ Reading saved outputs or resolving a name must not import a model's libraries, s
 only a run needs is in the family's own `model_facts`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ..messages import Message

@@ -1,7 +1,5 @@
 """`ModelCard`, `Paper` and `Training`: the hand-written parts of a model family's documentation page."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -3,8 +3,6 @@
 Dimensions and sizes are hard-coded, because the libraries that could report them take seconds to import.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -4,8 +4,6 @@ class ResNet(FrameModel):
     model_facts = ModelFacts(shares_gpu=True, fp16_models=("resnet50",))
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -4,8 +4,6 @@ The models' pages name the source of each rate. Saved outputs record only "auto"
 meaning: it needs a new `REVISION`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass

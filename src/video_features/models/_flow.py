@@ -1,7 +1,5 @@
 """The settings and the base class of the optical flow families."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 

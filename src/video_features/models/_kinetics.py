@@ -1,7 +1,5 @@
 """Class names of Kinetics-400 and Kinetics-710."""
 
-from __future__ import annotations
-
 from ..weights import Weights, disk_cached
 from ..weights.resolve import fetch_command, resolve_weights
 

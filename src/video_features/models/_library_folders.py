@@ -1,7 +1,5 @@
 """Model folders that timm and open_clip have saved: a config file, and a checkpoint beside it."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Callable, Container

@@ -1,7 +1,5 @@
 """The errors and suggestions for `model_kwargs` that the families `timm` and `clip` share."""
 
-from __future__ import annotations
-
 import logging
 import math
 import re

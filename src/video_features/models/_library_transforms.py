@@ -3,8 +3,6 @@
 The converted transform is cached as JSON, so later runs can preprocess frames without importing these libraries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, replace
 from typing import Any

@@ -3,8 +3,6 @@
 ask   float32 (N, questions): the probability of yes. `Features.measures` has the columns by name
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import re

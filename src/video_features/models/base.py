@@ -15,8 +15,6 @@ A family that needs more control extends `get_stream_fields`. A family with seve
 `i3d/` does for RGB and flow.
 """
 
-from __future__ import annotations
-
 import inspect
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Container, Mapping, Sequence

@@ -3,8 +3,6 @@
 caption   float32 (N, 1): 1 if the caption has reached `max_tokens`, else 0. The captions are in `Features.texts`
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Container, Sequence

@@ -1,7 +1,5 @@
 """`Extractor`: what `load` returns, and how it is pickled. Its `ExtractorCore` does the work."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Generator, Mapping
 from dataclasses import dataclass, field, fields

@@ -8,8 +8,6 @@ instead of Whisper's encoder states, use the feature `speech`.
                wav2vec 2.0 and w2v-BERT: one per 20 ms
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction

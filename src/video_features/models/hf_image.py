@@ -7,8 +7,6 @@ checkpoint's own processor. See https://github.com/huggingface/transformers.
                patch tokens. With `pool`: mean (N, D), cls (N, D) or tokens (N, h, w, D)
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from functools import partial

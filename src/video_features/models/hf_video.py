@@ -8,8 +8,6 @@ https://github.com/huggingface/transformers.
                time step, or tokens (N, T', h', w', D)
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Some values of the `segments` setting need another feature: segments=shots needs
 `speech`. That feature, called the segmenter, is added automatically if the user has not requested it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields, replace

@@ -6,8 +6,6 @@ openai/whisper-medium    a Hub repository, by its config    → hf_audio
 checkpoints/finetuned    a folder, by its config            → hf_video
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import mimetypes

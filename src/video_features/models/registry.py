@@ -5,8 +5,6 @@ point group `video_features.families`. There is no central list, and a family is
 A user's own model needs no lookup: its `CustomFeature` holds the family.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import importlib.util

@@ -7,8 +7,6 @@ neither cached nor reachable, timm's copy of it is used.
     resnet   float32 (N, 512) for resnet18 and resnet34, else (N, 2048): the pooled features before `fc`
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path

@@ -8,8 +8,6 @@ training instead: 256 pixels, and [-1, 1].
     s3d   float32 (N, 1024): the last feature map, averaged over space and then over time
 """
 
-from __future__ import annotations
-
 import math
 import re
 from dataclasses import dataclass

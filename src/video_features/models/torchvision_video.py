@@ -6,8 +6,6 @@ preprocessing and labels come from each model's weight enum.
     torchvision_video   float32 (N, D): the features before the classifier
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import dataclass

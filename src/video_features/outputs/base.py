@@ -1,7 +1,5 @@
 """The `Sink` interface, through which a run saves features, and `NullSink`, which saves nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, fields, replace
 from typing import IO, Any, Protocol

@@ -1,7 +1,5 @@
 """Buffers that collect a model's output step by step during extraction, in memory or in a growing `.npy` file."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checksums of saved features. They only need to detect accidental damage, so a cheap CRC is enough."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Iterable, Sequence

@@ -10,8 +10,6 @@ The links are logged in the output folder, so later runs skip both videos. Code 
 the log, because each output's `counts_as` names the version that the output is compared as.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace

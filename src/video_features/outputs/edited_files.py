@@ -8,8 +8,6 @@ Before a command replaces or removes such a file, it renames the file to `NAME.e
     any other file                 the SHA-256 in a journal; see storage/owned_files.py
 """
 
-from __future__ import annotations
-
 import io
 import json
 import zipfile

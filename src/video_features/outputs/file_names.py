@@ -1,7 +1,5 @@
 """The file names of one feature of one video, and the checks that they are unique and short enough."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import sys

@@ -1,7 +1,5 @@
 """`FileSink`: saves the files of each video. Each file is written atomically, and the sidecar last."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Renders optical flow as an MP4 video, with each frame above its color-coded flow."""
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from fractions import Fraction

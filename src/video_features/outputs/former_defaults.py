@@ -4,8 +4,6 @@ These values describe files that users have, so they never change, also when the
 setting, add one line to `ADDED_SETTINGS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any, NamedTuple
 

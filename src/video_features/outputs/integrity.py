@@ -5,8 +5,6 @@ by default       sizes match, and files open      sizes match, which the listing
 with `verify`    all data is read: checksums match if there are any, and no value is NaN or infinite
 """
 
-from __future__ import annotations
-
 import io
 import math
 from pathlib import Path

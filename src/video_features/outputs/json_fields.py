@@ -1,7 +1,5 @@
 """Builds the dataclasses of saved metadata from JSON, and checks the types of their values."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Mapping
 from functools import cache

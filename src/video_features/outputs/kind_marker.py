@@ -5,8 +5,6 @@ checks that the marker is still its own. So either the later job sees the earlie
 the later one's marker. This needs no lock, and a killed job blocks nobody.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from dataclasses import dataclass

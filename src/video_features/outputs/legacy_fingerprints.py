@@ -3,8 +3,6 @@
 They are kept in a log beside the outputs, because adding them to the metadata would rewrite every sidecar and shard.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

@@ -3,8 +3,6 @@
 Similar checks are in `runner.corrections`. These are here because `compare` needs them, and may not import `runner`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 

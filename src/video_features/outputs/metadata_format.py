@@ -7,8 +7,6 @@ Every version has the keys `feature` and, from version 2 on, `format_version`. R
 release would misread the metadata. A new setting needs just a line in `former_defaults`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import lru_cache
 from typing import Any

@@ -4,8 +4,6 @@ The digests of code and weights miss whatever a model reads from elsewhere, such
 still shows in the model's results.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Computes `SavedOutput.digest`. Users keep digests in their databases, so this computation must never change."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Field names are JSON keys in saved files, so they must not change. `metadata_for
 and `source_metadata` describes the video.
 """
 
-from __future__ import annotations
-
 import importlib.metadata
 import json
 import platform

@@ -9,8 +9,6 @@ A sidecar records that place as `relative_path`, and `locate_video` also compare
 folder. For legacy records, the place is guessed from the folders' names.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from functools import cache, partial

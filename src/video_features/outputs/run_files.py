@@ -8,8 +8,6 @@ Each run on a growing folder lists all earlier videos again. Readers need only t
 The result is cached, so each file is read only once.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections import defaultdict

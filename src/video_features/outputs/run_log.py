@@ -1,7 +1,5 @@
 """The run log: which runs wrote to an output folder, and the outcome of each video."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -7,8 +7,6 @@ Readers of `out` skip hidden folders, and `load_features` opens the dated folder
 its video has a new output.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import posixpath

@@ -1,7 +1,5 @@
 """Creates the sink that a run's settings ask for."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ..errors import OutputError, SettingsError, describe_os_error

@@ -3,8 +3,6 @@
 Field names are JSON keys in saved files, so they must not change.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 Fingerprints and digests include these texts, so they must not change.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from enum import StrEnum

@@ -3,8 +3,6 @@
 The log is a cache in the output folder. Adding its answers to the metadata would rewrite every sidecar and shard.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import threading

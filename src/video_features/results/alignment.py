@@ -8,8 +8,6 @@ Each cell of the grid takes the time steps that overlap it. With `method="mean"`
     result     (2a + b)/3  (b + 2c)/3   uncovered
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from numbers import Integral, Real

@@ -1,7 +1,5 @@
 """Short names of classes, for legends and tables."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Collection

@@ -1,7 +1,5 @@
 """`Features` and `Outcome`, the results of extracting one feature from one video."""
 
-from __future__ import annotations
-
 import copy
 import logging
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ draw the noise of a still scene in full color.
 Baker et al., A Database and Evaluation Methodology for Optical Flow, 2007: https://vision.middlebury.edu/flow/
 """
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

@@ -4,8 +4,6 @@ At each time, a lane shows the time steps that cover it, or nothing; see `step_c
 the objects of a frame or overlapping windows, a curve shows the highest value, and a color their mean embedding.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

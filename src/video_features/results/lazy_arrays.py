@@ -1,7 +1,5 @@
 """`LazyArrays`: a mapping of arrays that are in memory or memory-mapped on access."""
 
-from __future__ import annotations
-
 import copy
 import io
 import math

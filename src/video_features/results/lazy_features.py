@@ -1,7 +1,5 @@
 """`LazyFeatures`: features whose arrays are loaded on first access."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Any

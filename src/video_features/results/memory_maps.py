@@ -4,8 +4,6 @@
 videos of most datasets.
 """
 
-from __future__ import annotations
-
 import math
 import mmap
 import os

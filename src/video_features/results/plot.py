@@ -1,7 +1,5 @@
 """Plots features over time with Matplotlib."""
 
-from __future__ import annotations
-
 import textwrap
 from typing import TYPE_CHECKING
 

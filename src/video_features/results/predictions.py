@@ -1,7 +1,5 @@
 """Class predictions per time step, and their text and JSON Lines forms."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass

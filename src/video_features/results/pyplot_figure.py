@@ -1,7 +1,5 @@
 """A figure that `pyplot.show()` shows, and that a notebook displays once. This module imports Matplotlib."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from matplotlib import pyplot

@@ -3,8 +3,6 @@
 `quality` has fixed columns. For `ask` and `caption`, the metadata lists the columns under `measures`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -7,8 +7,6 @@ dinov2                          a well-known name: any model of its feature that
 my_model.py                     the models that this file defines; it is parsed, and never run
 """
 
-from __future__ import annotations
-
 import ast
 import logging
 import re

@@ -1,7 +1,5 @@
 """`SharedStrings`: an array of strings in which equal items share their memory."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 

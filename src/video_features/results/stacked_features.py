@@ -1,7 +1,5 @@
 """`StackedFeatures`, the embeddings of many videos as one matrix, and the builder that fills it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any

@@ -9,8 +9,6 @@ The starts and ends of the steps divide the time into pieces. Each piece is cove
 A lane has a bin for each piece. If there are too many pieces, neighboring short ones share a bin.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

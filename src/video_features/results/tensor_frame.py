@@ -1,7 +1,5 @@
 """A DataFrame whose cells may be arrays with several axes, such as (layers, D). This module imports pandas."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

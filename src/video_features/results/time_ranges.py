@@ -11,8 +11,6 @@ is used in place of the midpoint.
 Times are compared in whole nanoseconds, so that rounding errors never make adjacent ranges overlap.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any

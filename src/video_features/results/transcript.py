@@ -7,8 +7,6 @@ except next to a script that is written without spaces. Where such a text does h
     ["我", "用", " Python", "。"]    我用 Python。
 """
 
-from __future__ import annotations
-
 import math
 import re
 import unicodedata

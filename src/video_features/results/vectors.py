@@ -1,7 +1,5 @@
 """Converts features of any dtype and shape to (N, D) vectors, and normalizes, compares and projects the vectors."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """Averages a video's saved time steps into the embedding that `extract --per video` would have saved."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

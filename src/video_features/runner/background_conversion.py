@@ -4,8 +4,6 @@ The process receives one batch, and saves the converted model in the cache. A th
 exporting a model blocks all other forward passes in the same process.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import pickle

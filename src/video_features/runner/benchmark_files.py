@@ -1,7 +1,5 @@
 """Converts the outputs of a run with a recipe into the files that the benchmark's own code reads."""
 
-from __future__ import annotations
-
 import importlib.util
 import io
 import json

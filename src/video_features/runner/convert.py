@@ -1,7 +1,5 @@
 """`convert`: a resumable run that rewrites saved outputs in another format."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Predicts what an extraction would produce, without extracting: durations, frame rates and output shapes."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping

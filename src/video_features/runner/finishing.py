@@ -1,7 +1,5 @@
 """The steps after a run's last video: pruning outputs and writing a recipe's files."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from pathlib import Path

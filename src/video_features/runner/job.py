@@ -1,7 +1,5 @@
 """`Job`: runs an extraction. `preparing` has the steps before the first video, `finishing` the steps after the last."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import ExitStack, contextmanager

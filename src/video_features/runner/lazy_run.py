@@ -1,7 +1,5 @@
 """`Run`, which `extract` and `convert` return, and its `RunSummary`."""
 
-from __future__ import annotations
-
 import time
 import warnings
 import weakref

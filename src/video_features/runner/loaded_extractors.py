@@ -5,8 +5,6 @@ outputs as passing its name and settings, and either call can resume the other. 
 extractor reuses the models that are already in memory. Worker processes load their own copies.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass

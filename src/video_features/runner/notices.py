@@ -1,7 +1,5 @@
 """Warnings about behavior that a user may not expect, each logged once per run. No notice changes an outcome."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping

@@ -5,8 +5,6 @@
 Terminals and notebooks get a tqdm bar that is redrawn in place. Pipes and files get a new line every 30 seconds.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 import warnings

@@ -1,7 +1,5 @@
 """Implements `--prune`, which removes the outputs of videos that no longer exist."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence

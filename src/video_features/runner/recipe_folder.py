@@ -1,7 +1,5 @@
 """`RecipeFolder`: writes and removes the files of a recipe, without destroying what users have put there."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -5,8 +5,6 @@ time steps     A B C     F G        the regular output
 rows           A B C C C F G        the recipe's file
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any

@@ -4,8 +4,6 @@ The files go first, so a kill at any moment leaves no file without its output. T
 the outputs that have stayed or returned. A file that the user has edited is kept as `NAME.edited`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`Request`: the validated description of a run, from a command line, a config file, a recipe or the Python API."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace

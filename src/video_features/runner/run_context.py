@@ -1,7 +1,5 @@
 """What the parts of a run share: its settings, its extractors and the place of its outputs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

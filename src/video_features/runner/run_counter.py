@@ -1,7 +1,5 @@
 """Counts the outcomes of a run, and formats its summary for the command and for Python."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping

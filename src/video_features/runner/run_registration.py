@@ -1,7 +1,5 @@
 """Saves the videos and settings of a run in its output folder, for `status` and `--config`."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from pathlib import Path

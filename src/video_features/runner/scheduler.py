@@ -1,7 +1,5 @@
 """Submits the videos that are neither done nor claimed by another process, and logs every outcome."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Reports the progress of the runs in an output folder, from its outputs, claims and run log."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """The line about the videos that `extract` would have corrected, for interfaces that reproduce other code."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 

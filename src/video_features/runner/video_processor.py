@@ -1,7 +1,5 @@
 """What a worker does with one video: decode it, compute its features and write them."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

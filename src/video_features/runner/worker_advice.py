@@ -1,7 +1,5 @@
 """Adds or suggests workers if a long run's models mostly wait for the decoder, while cores and memory are free."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

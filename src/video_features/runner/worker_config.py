@@ -1,7 +1,5 @@
 """`WorkerConfig`: what a run sends to its workers, so that they can build its extractors."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The interfaces `Runtime` and `Session`, their arguments, and helpers for nested batches."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 import threading

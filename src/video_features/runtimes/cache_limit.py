@@ -4,8 +4,6 @@ video_features/openvino/MODEL/SHAPE/    an entry: one model, converted for one i
 video_features/texts/KEY                an entry: the embeddings of one list of texts
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

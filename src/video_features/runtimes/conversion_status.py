@@ -4,8 +4,6 @@ A conversion is not part of any video. Whoever supervises a worker therefore pau
 restarts it without OpenVINO if it dies or hangs.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator

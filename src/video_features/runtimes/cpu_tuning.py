@@ -1,7 +1,5 @@
 """Speeds up the built-in convolutional models in PyTorch, for fp32 on an x86 CPU. Results change only by rounding."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any

@@ -6,8 +6,6 @@ RAFT and I3D have thousands of small kernels. PyTorch launches one after another
     replayed as a graph     ▏kernel▏kernel▏kernel
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import Counter, OrderedDict

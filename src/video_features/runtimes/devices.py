@@ -1,7 +1,5 @@
 """Device discovery and selection, and the number of worker processes per GPU."""
 
-from __future__ import annotations
-
 import importlib.util
 import logging
 import os

@@ -1,7 +1,5 @@
 """Reports that an optimization has failed: as a fallback to PyTorch, which `doctor` records, or in the error."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

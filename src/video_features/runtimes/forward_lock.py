@@ -1,7 +1,5 @@
 """Serializes PyTorch forward passes, and retries GPU allocations that failed while a pass was running."""
 
-from __future__ import annotations
-
 import gc
 import threading
 import traceback

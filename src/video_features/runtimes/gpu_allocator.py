@@ -3,8 +3,6 @@
 The settings are process-wide, so they are applied only in this package's own processes, never in a user's program.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -1,7 +1,5 @@
 """Lets only one of a user's commands fill a GPU. Commands that start at once would all count its memory as free."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import socket

@@ -3,8 +3,6 @@
 A timer around the forward passes is no substitute: it also counts launching kernels, and waiting for the GIL.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Generator, Sequence
 from statistics import fmean

@@ -8,8 +8,6 @@ Before you list a class, read its forward pass and the functions that it calls. 
 other state between passes, except in a cache that never evicts.
 """
 
-from __future__ import annotations
-
 from torch import nn
 
 # {package: Python modules, which stand for all their classes, and single classes}

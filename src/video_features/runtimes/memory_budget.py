@@ -4,8 +4,6 @@ A reader's `Backlog` waits until its next frames fit. Ordinary videos never reac
 many megapixels.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -1,7 +1,5 @@
 """Selects the runtime for a model, and runs batches in it."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

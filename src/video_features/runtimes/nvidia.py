@@ -6,8 +6,6 @@ exclusive mode stays free for a worker process.
 CUDA reports free memory only within a context, so free memory comes from NVML, the library behind nvidia-smi.
 """
 
-from __future__ import annotations
-
 import ctypes
 import logging
 import re

@@ -3,8 +3,6 @@
 In fp32, results differ from PyTorch's only by rounding. A cached model runs without importing PyTorch.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import mmap

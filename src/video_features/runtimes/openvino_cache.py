@@ -1,7 +1,5 @@
 """The disk cache of models converted to OpenVINO: one folder per model, with one subfolder per input shape."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Converts models from PyTorch to OpenVINO. Only this module of the OpenVINO runtime imports PyTorch."""
 
-from __future__ import annotations
-
 import logging
 import math
 import warnings

@@ -10,8 +10,6 @@ In fp32 on x86, OpenVINO multiplies a plain linear layer with MLAS. Two things s
 Both rewrites leave every product as it is, so they do not amplify rounding errors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

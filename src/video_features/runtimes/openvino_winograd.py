@@ -12,8 +12,6 @@ channel, but the transforms only once per channel, so wide layers gain most. The
 as much as 1e-5 of the largest value in fp32. In bf16 the errors would be too large, so only fp32 models are rewritten.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Runs models in PyTorch, with or without torch.compile."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence

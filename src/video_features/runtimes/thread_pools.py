@@ -3,8 +3,6 @@
 Videos are decoded outside these pools. PyTorch's thread count is set only if PyTorch is already imported.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

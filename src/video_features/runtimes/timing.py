@@ -1,7 +1,5 @@
 """Measures how many seconds a process spends on each activity, summed over its threads."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import defaultdict

@@ -4,8 +4,6 @@ PyTorch 2.14 overrides `bmm` with a Triton kernel if it computes an outer produc
 first use, Triton compiles a C extension into a cache folder. If that fails, PyTorch does not fall back to cuBLAS.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The `column_map` setting, which says which columns of a table hold the paths, times and labels."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """YAML config files: reading them, generating templates, and saving the settings of a run."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import logging

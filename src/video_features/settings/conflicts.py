@@ -1,7 +1,5 @@
 """Which shared settings exclude, need or replace each other."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from ..errors import SettingsError

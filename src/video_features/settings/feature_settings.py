@@ -4,8 +4,6 @@ Each family declares its settings once, as a dataclass. The command lines, the P
 are all derived from it.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """`Length`: the value of the settings `every` and `window`, such as 1.49s or 16f."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """The `model_kwargs` setting: keyword arguments for the function of timm or open_clip that creates a model."""
 
-from __future__ import annotations
-
 import ast
 import math
 import numbers

@@ -3,8 +3,6 @@
 model_kwargs: ModelKwargs | None = optional_setting("model_kwargs")
 """
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 from typing import Any, Literal

@@ -10,8 +10,6 @@ The values alone cannot show this, because a user may choose the default value. 
 hint must name only options that the user can remove.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum, auto

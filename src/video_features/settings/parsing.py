@@ -1,7 +1,5 @@
 """Converts command-line strings and Python values to the annotated types of settings."""
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import logging

@@ -4,8 +4,6 @@ Each correction that has a setting defaults to "auto". Any other value is the us
 `as_stored`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

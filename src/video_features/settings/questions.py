@@ -1,7 +1,5 @@
 """The `questions` setting of the feature `ask`: yes/no questions by name."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Mapping
 

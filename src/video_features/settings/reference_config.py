@@ -1,7 +1,5 @@
 """The config keys and defaults of the reference tool, v-iashin/video_features, and the configs in a clone of it."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

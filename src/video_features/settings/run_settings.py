@@ -1,7 +1,5 @@
 """Settings of a run: devices and workers, inputs and outputs, limits and retries."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from itertools import cycle, islice

@@ -1,7 +1,5 @@
 """The settings that choose frames and time steps, and checks for settings that they make redundant."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ default. A built-in family that redeclares a shared setting passes its `group`, 
 Code that does not know a family's class therefore reads `settings.shared.window`, and not `settings.window`.
 """
 
-from __future__ import annotations
-
 import copy
 from dataclasses import Field
 from enum import Enum, auto

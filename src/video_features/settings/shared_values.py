@@ -1,7 +1,5 @@
 """`SharedValues`: the type of `settings.shared`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal

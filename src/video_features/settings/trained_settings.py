@@ -4,8 +4,6 @@ For these settings, None gives the scripts' input. A value with the same effect 
 the same metadata.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 

@@ -1,7 +1,5 @@
 """Error messages for unknown settings: typos, and names from other tools, such as `num_frames`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from ..errors import short_repr

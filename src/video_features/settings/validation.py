@@ -5,8 +5,6 @@ Choices are declared as `Literal` types, from which validation, `--help`, comple
     pool: Literal["cls", "mean"] | None = setting(None, "How tokens are pooled.")
 """
 
-from __future__ import annotations
-
 import dataclasses
 import difflib
 import functools

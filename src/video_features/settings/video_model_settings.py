@@ -1,7 +1,5 @@
 """The settings of a `VideoModel`. They cover decoding and storage; the model's code samples and preprocesses."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, fields
 from typing import Literal
 

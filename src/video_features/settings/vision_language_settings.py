@@ -1,7 +1,5 @@
 """The settings that `caption` and `ask` share."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Settings shared by frame, clip and optical flow features."""
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from contextlib import suppress

@@ -5,8 +5,6 @@
     [what is it?, 'tis a dog, the "big" one, #1, a [MASK] dog]
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import chain

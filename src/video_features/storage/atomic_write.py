@@ -1,7 +1,5 @@
 """Atomic writes of local files: write under a temporary name, then rename."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import logging

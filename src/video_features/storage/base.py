@@ -1,7 +1,5 @@
 """The `Storage` interface, implemented by `LocalStorage` and `ObjectStorage`."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

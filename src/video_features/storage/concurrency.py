@@ -1,7 +1,5 @@
 """An ordered, threaded `map` that hides the request latency of object storage."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable

@@ -3,8 +3,6 @@
 Inode numbers are not compared, because FUSE mounts renumber files at any time. Times may be as coarse as two seconds.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Opening and listing URLs with fsspec."""
 
-from __future__ import annotations
-
 import inspect
 import logging
 import re

@@ -1,7 +1,5 @@
 """The hidden files that list what a command wrote. `OwnedFiles` compares files with them."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

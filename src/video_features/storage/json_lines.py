@@ -1,7 +1,5 @@
 """Reads a log of JSON lines, to which several processes append."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Iterator

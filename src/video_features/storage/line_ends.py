@@ -1,7 +1,5 @@
 """Git and editors change the line ends of text files, as in a checkout on Windows. That is no edit."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable
 

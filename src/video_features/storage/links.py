@@ -5,8 +5,6 @@ hash. An atomic write replaces such a link. Appending and locking open the objec
 first. Links to folders are followed.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

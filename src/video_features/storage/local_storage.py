@@ -3,8 +3,6 @@
 The file system must support exclusive creation and renaming. Locks, links and timestamps are used where available.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Inspects a folder's file system: its clock, its type, and the characters that it forbids in names."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

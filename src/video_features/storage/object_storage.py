@@ -1,7 +1,5 @@
 """Storage in S3, GCS or any other fsspec backend, where each upload is atomic."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

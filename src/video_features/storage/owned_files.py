@@ -9,8 +9,6 @@
 A `Policy` can change the last two rows. Other line ends in a text file are no change.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections.abc import Callable, Collection, Iterator, Sequence

@@ -6,8 +6,6 @@
 Legacy files have no suffix, and are read as well.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """Downloads from object storage to temporary files, which can be memory-mapped."""
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re

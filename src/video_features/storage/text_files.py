@@ -1,7 +1,5 @@
 """Reading user-supplied text files in UTF-8, UTF-16 or UTF-32."""
 
-from __future__ import annotations
-
 import codecs
 import io
 from collections.abc import Callable

@@ -4,8 +4,6 @@
 Commands check their destinations before the work starts. Each write checks again, and is atomic.
 """
 
-from __future__ import annotations
-
 import logging
 import mimetypes
 import os

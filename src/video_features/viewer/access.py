@@ -4,8 +4,6 @@ A cookie cannot hold the token, because browsers send a host's cookies to all of
 other accounts. The viewer's links are relative, and the referrer policy keeps its URL from other sites.
 """
 
-from __future__ import annotations
-
 import hmac
 import ipaddress
 import os

@@ -1,7 +1,5 @@
 """The viewer's Starlette application: routes and error responses."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from functools import lru_cache

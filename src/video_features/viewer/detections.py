@@ -1,7 +1,5 @@
 """The boxes and keypoints that the player draws. static/detections.js reads their JSON keys."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

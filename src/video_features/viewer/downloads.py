@@ -1,7 +1,5 @@
 """The viewer's downloads of time ranges: as a segment table, or cut into clips."""
 
-from __future__ import annotations
-
 import logging
 import zipfile
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The time ranges of a video that were extracted, and those that its time steps cover."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from fractions import Fraction

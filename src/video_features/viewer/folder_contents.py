@@ -3,8 +3,6 @@
 Failed and pending videos are included.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

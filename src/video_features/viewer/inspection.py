@@ -1,7 +1,5 @@
 """What the listing of a folder does not show: damaged outputs, replaced videos, and durations that were not saved."""
 
-from __future__ import annotations
-
 import logging
 import math
 import threading

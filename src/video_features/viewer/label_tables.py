@@ -1,7 +1,5 @@
 """The tables of `--segments`: their lanes, label counts and mistakes. The scripts in static/ read their JSON keys."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os

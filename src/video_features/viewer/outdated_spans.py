@@ -1,7 +1,5 @@
 """A list stays open in the browser while its videos change. A download leaves out the items of replaced videos."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The data of the overview page: the PCA map, class totals, nearest neighbors and samples of duplicates."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """The viewer's JSON responses. The scripts in static/ read their keys."""
 
-from __future__ import annotations
-
 import base64
 import logging
 import sys

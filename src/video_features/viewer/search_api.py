@@ -1,7 +1,5 @@
 """The viewer's search responses. static/search.js reads their JSON keys."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Start the viewer's HTTP server."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

@@ -4,8 +4,6 @@ The folder is made to be shared, so it has no local path, no metadata of the rec
 ranges that were extracted.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

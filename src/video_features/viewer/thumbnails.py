@@ -1,7 +1,5 @@
 """Render the viewer's images (frames, filmstrips, optical flow, lane figures), and probe its videos."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Sequence
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Write MP4 files that every browser plays, with the times of the features and no metadata of the recording."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """What a search or a comparison has left out, as sentences for the user."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ..analysis.search.folder_items import FeatureItem, VideoItem

@@ -1,7 +1,5 @@
 """Recognizes what trainers save besides whole models: PEFT adapters, distributed checkpoints and output folders."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

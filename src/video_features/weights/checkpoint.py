@@ -1,7 +1,5 @@
 """Reading checkpoints without executing code, and loading them strictly into models."""
 
-from __future__ import annotations
-
 import logging
 import zipfile
 from collections.abc import Callable, Collection, Mapping

@@ -1,7 +1,5 @@
 """A connectivity check, so that an offline machine gets one clear error instead of a series of retries."""
 
-from __future__ import annotations
-
 import logging
 import queue
 import socket

@@ -4,8 +4,6 @@ timm publishes torchvision's ImageNet ResNets on the Hugging Face Hub, which is 
 is not. List only copies that have been loaded.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from .hub_cache import join_revision

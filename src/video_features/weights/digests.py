@@ -4,8 +4,6 @@ As in git's index, a file counts as unchanged if its size, mtime, ctime, inode a
 ctime is the creation time, so a modification that restores the mtime goes unnoticed there.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

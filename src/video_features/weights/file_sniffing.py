@@ -1,7 +1,5 @@
 """Guesses what an unusable checkpoint file really is, because the loaders' own errors do not help."""
 
-from __future__ import annotations
-
 import json
 import tarfile
 import zipfile

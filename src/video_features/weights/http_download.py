@@ -1,7 +1,5 @@
 """Resumable, verified HTTP downloads. If several processes need the same file, only the first one downloads it."""
 
-from __future__ import annotations
-
 import logging
 import ssl
 import sys

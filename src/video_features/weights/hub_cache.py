@@ -4,8 +4,6 @@ Lookups avoid importing `huggingface_hub` (0.2 s) unless a file is not found. Th
 https://huggingface.co/docs/huggingface_hub/guides/manage-cache.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -4,8 +4,6 @@ If the Hub is unreachable, `hf_hub_download` retries each file for half a minute
 download is preceded by a metadata request, which fails fast.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

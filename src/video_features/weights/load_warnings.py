@@ -1,7 +1,5 @@
 """Warnings about how a checkpoint was loaded. They are cached, because a run of a converted model does not load it."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Building models without weight initialization, for loading a checkpoint or comparing shapes with one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -8,8 +8,6 @@ backbone.1.bias     (64,)           bn1.bias       ┘ of the names, with no oth
 projector.weight    (128, 64)
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from pathlib import Path

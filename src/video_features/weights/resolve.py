@@ -1,7 +1,5 @@
 """`Weights` describes a checkpoint. `resolve_weights` finds it in a cache or downloads it, and verifies its hash."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import logging
 import os

@@ -9,8 +9,6 @@ known. If a file has several state dicts, such as `student` and `teacher`, they 
 and `select_backbone` picks the prefix that fits the model.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@
 The path of the index stands for the whole checkpoint. The shards are in the same folder.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

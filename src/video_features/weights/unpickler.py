@@ -15,8 +15,6 @@ of executing the call:
     tensor of shape (64, 3)                                            after `to_tensor`, which validates the arguments
 """
 
-from __future__ import annotations
-
 import functools
 import io
 import logging

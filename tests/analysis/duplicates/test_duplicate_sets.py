@@ -1,7 +1,5 @@
 """`against`, `prefer` and shots: each letter stands for a unit vector that lasts one second."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

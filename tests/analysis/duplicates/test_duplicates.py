@@ -1,7 +1,5 @@
 """Duplicate detection on given embeddings: each letter stands for a unit vector that lasts one second."""
 
-from __future__ import annotations
-
 import io
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The real-vs-real baseline agrees with the scores of fresh samples from the reference's distribution."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

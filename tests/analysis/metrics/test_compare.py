@@ -1,7 +1,5 @@
 """`compare`: comparability checks, warnings, and the accepted formats of features and texts."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from pathlib import Path

@@ -3,8 +3,6 @@
 golden/metrics_oracle.npz has seeded embeddings and each package's results for them, with version and function.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -5,8 +5,6 @@
 torchvggish 0.2 and laion_clap 1.1.7. `float32/score` is fadtk's score without its rounding to float16.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import zipfile

@@ -1,7 +1,5 @@
 """Queries, the choice of feature, and the outputs of `search`, with a tiny random SigLIP and colored videos."""
 
-from __future__ import annotations
-
 import csv
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Rankings and time ranges of `search`. The text "k" stands for the k-th unit vector; NumPy is the reference."""
 
-from __future__ import annotations
-
 import shutil
 from itertools import pairwise
 from pathlib import Path

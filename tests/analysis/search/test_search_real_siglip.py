@@ -1,7 +1,5 @@
 """Published SigLIP weights find real footage from the shell, from Python and in the viewer. Skipped offline."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """`search --said` on transcripts in which word k lasts from k to k + 1 seconds."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

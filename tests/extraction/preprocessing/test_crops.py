@@ -1,7 +1,5 @@
 """Multi-crop evaluation: which regions the crops cover, and how many passes they cost."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from fractions import Fraction

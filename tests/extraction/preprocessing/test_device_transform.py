@@ -1,7 +1,5 @@
 """Preprocessing in PyTorch is bit-identical to FFmpeg, PIL and NumPy."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """`ImageTransform` reproduces the libraries' evaluation transforms bit for bit."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """`interpolation` gives the pixels of the library that it names."""
 
-from __future__ import annotations
-
 from typing import Any, get_args
 
 import numpy as np

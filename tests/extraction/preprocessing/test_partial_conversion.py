@@ -1,7 +1,5 @@
 """Large frames are converted, tone-mapped and deinterlaced only as far as a model needs them."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """PyTorch's antialiased uint8 resize is reproduced bit for bit, on arrays and on tensors."""
 
-from __future__ import annotations
-
 import numpy as np
 import pytest
 import torch

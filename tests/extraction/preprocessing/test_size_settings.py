@@ -1,7 +1,5 @@
 """`resize` and `crop_size` follow one rule for all models, and never pad a frame."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

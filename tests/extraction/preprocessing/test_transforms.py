@@ -1,7 +1,5 @@
 """Resizing in NumPy compared with PyTorch's."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Frame selection at a constant rate matches the `fps` filter of libavfilter, frame by frame."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 

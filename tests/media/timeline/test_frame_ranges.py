@@ -4,8 +4,6 @@ Frames carry their index in their pixels, so the expected values follow from how
 `RANGE_SEEDS=500 pytest tests/media/timeline/test_frame_ranges.py` tries more random cases.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -3,8 +3,6 @@
 A digit is a cut with that many tenths of probability, `~` is in a transition, and `#` is black.
 """
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Rates, windows and audio alignment match explicitly listed results."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Nothing that `push` uploads names the folders above the videos. The Hub is a mock."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """`push`, against a fake of the Hugging Face Hub's HTTP API."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

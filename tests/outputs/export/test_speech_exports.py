@@ -1,7 +1,5 @@
 """`convert` writes speech as subtitles that ffmpeg reads, and as tables of sentences and words."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

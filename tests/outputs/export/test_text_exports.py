@@ -1,7 +1,5 @@
 """`convert` writes captions and the texts of users' models as text files, subtitles and tables."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

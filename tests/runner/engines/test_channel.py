@@ -1,7 +1,5 @@
 """The channel between a parent and a worker: messages arrive whole, and log messages are never taken for replies."""
 
-from __future__ import annotations
-
 import logging
 import multiprocessing
 import threading

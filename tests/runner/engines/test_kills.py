@@ -1,7 +1,5 @@
 """Random kills of workers lose no video and repeat no video."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

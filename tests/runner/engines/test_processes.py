@@ -1,7 +1,5 @@
 """Worker processes: a crash, hang or kill affects one video only, and signals leave no partial output."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Ray clusters: lost and added nodes, videos that kill workers, streamed lists, outputs on S3."""
 
-from __future__ import annotations
-
 import builtins
 import importlib
 import json

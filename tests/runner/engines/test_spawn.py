@@ -3,8 +3,6 @@
 The test is not marked `slow` on purpose: CI runs only the quick tests on those systems.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 from pathlib import Path
 

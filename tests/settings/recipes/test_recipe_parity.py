@@ -4,8 +4,6 @@
 weights. Where a test opens files, a comment names the code that opens them so.
 """
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable
 from pathlib import Path

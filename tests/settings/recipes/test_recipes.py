@@ -1,7 +1,5 @@
 """Recipes: their settings, the benchmark files that they write, and errors for invalid ones."""
 
-from __future__ import annotations
-
 import pickle
 import re
 import shutil

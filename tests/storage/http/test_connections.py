@@ -1,7 +1,5 @@
 """Each kind of download works with an unreliable resolver, and with the certificates that pip would trust."""
 
-from __future__ import annotations
-
 import hashlib
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """Requests to the Hub work with timeouts that are too long for a socket, which some mirrors ask users to set."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Retry timing under rate limits."""
 
-from __future__ import annotations
-
 import random
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """Writes tar, ZIP and Parquet files with given members."""
 
-from __future__ import annotations
-
 import io
 import json
 import tarfile

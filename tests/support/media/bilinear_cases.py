@@ -1,7 +1,5 @@
 """The inputs of `golden/bilinear.npy`, and PyTorch's bilinear resize of them."""
 
-from __future__ import annotations
-
 import numpy as np
 import torch
 from torch.nn.functional import interpolate

@@ -3,8 +3,6 @@
 The frames come from `gray_frames`, so the embeddings of the `colour` feature reveal which frames were read.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Sources for `cut`, and what the ffmpeg and ffprobe commands find in its clips."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from fractions import Fraction

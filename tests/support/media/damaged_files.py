@@ -1,7 +1,5 @@
 """Recordings whose frames show their index, and damage that is placed by frame."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from fractions import Fraction
 from pathlib import Path

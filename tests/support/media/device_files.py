@@ -1,7 +1,5 @@
 """Files in the forms that phones, browsers and high-speed cameras write, which the ffmpeg command does not."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A film edited together from real footage, so that its transitions are known."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import av

@@ -1,7 +1,5 @@
 """Videos of moving noise in many codecs and containers, and copies of videos with an edited header."""
 
-from __future__ import annotations
-
 import functools
 import itertools
 import struct

@@ -1,7 +1,5 @@
 """Runs the ffmpeg command, which builds test files and provides reference values."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

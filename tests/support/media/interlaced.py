@@ -1,7 +1,5 @@
 """Writes gray interlaced video bit by bit, because no available encoder codes fields separately."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 SIDE = 64  # of a frame, in pixels

@@ -1,7 +1,5 @@
 """Concatenates clips without re-encoding, as editors do: each keeps its parameter sets, in the header or in-band."""
 
-from __future__ import annotations
-
 import io
 import struct
 from collections.abc import Iterable

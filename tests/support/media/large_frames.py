@@ -1,7 +1,5 @@
 """Short videos with large frames, and a count of the work that they cause."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

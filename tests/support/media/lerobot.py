@@ -3,8 +3,6 @@
 Frame k of a video or a data file is gray 16 + 6k.
 """
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Sequence

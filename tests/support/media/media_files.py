@@ -1,7 +1,5 @@
 """Writes small synthetic video and audio files."""
 
-from __future__ import annotations
-
 import os
 import zlib
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Frames that carry their index in their pixels, and a shot detector that cuts where a test says."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any

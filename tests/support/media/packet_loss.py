@@ -1,7 +1,5 @@
 """Transport streams in which chosen frames have lost packets."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Sequence
 from pathlib import Path

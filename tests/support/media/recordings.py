@@ -1,7 +1,5 @@
 """Builds broadcasts and other recordings whose streams can be told apart by their color and pitch."""
 
-from __future__ import annotations
-
 import struct
 from pathlib import Path
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 The telephone prompts are spoken by Allison Smith and June Wallack, and are CC BY-SA 3.0, as is the music from opsound.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from functools import cache

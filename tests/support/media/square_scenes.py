@@ -1,7 +1,5 @@
 """Videos of one white square, which show whether a reader restores the shape of the frames."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

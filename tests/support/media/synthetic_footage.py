@@ -1,7 +1,5 @@
 """Footage with known camera motion, object motion, blur and bars, rendered by Pillow from a real frame."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import av

@@ -1,7 +1,5 @@
 """Recordings and transcripts with known words."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Writes and reads frames of YUV noise, and compares their planes with FFmpeg's RGB."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 from typing import Any

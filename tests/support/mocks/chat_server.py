@@ -1,7 +1,5 @@
 """A server on loopback that speaks OpenAI's chat protocol, with replies in the form of vLLM's."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

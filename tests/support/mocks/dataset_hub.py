@@ -1,7 +1,5 @@
 """A fake Hugging Face Hub with one private dataset, for `huggingface_hub` to talk to."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Intercepts the calls that look at files, to change the files in between or to fail as a file system does."""
 
-from __future__ import annotations
-
 import builtins
 import errno
 import io

@@ -1,7 +1,5 @@
 """Takes guarantees away from the local disk, for the calls that Python makes, as sshfs, rclone and exFAT do."""
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import itertools

@@ -4,8 +4,6 @@ As the real one, it redirects for every file: to a signed URL on another host fo
 `/api/resolve-cache` for the others. `huggingface_hub` parses the headers in `file_download.py` and `utils/_http.py`.
 """
 
-from __future__ import annotations
-
 import hashlib
 import time
 from collections.abc import Callable, Container, Iterator

@@ -1,7 +1,5 @@
 """A local S3 server for tests and a benchmark."""
 
-from __future__ import annotations
-
 import http.client
 import http.server
 import logging

@@ -1,7 +1,5 @@
 """A scriptable HTTP server or proxy, proxy environment variables, and a fake clock."""
 
-from __future__ import annotations
-
 import http.server
 import ssl
 import sys

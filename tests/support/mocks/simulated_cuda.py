@@ -5,8 +5,6 @@ a view that the layout does not allow. Operations that synchronize with the CPU 
 and host-to-device copies on the compute stream. Only a real GPU rejects an assignment of another dtype.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from typing import Any

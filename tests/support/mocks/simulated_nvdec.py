@@ -1,7 +1,5 @@
 """A fake NVDEC: FFmpeg decodes on the CPU, and the frames are then laid out as on a GPU."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """bf16, fp16 and TF32 on any CPU, by rounding fp32 values. Models must run with `runtime=torch`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext

@@ -3,8 +3,6 @@
 tests/weights/test_checkpoint_formats.py checks these files against PyTorch's own loaders.
 """
 
-from __future__ import annotations
-
 import io
 import pickle
 import struct

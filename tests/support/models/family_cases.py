@@ -3,8 +3,6 @@
 This module imports only the standard library: benchmarks/gpu.py reads it before it has installed anything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

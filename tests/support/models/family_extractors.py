@@ -1,7 +1,5 @@
 """A cheap extractor for each variant of each model family, and an input for it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Extractors that return their input, pixels or audio samples, so that the embeddings show what was read."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Replaces a video model in tests that do not depend on its weights."""
 
-from __future__ import annotations
-
 import torch
 
 

@@ -1,7 +1,5 @@
 """Lets tests that give a model the same input share one forward pass."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from typing import Any

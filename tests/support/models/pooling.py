@@ -1,7 +1,5 @@
 """Checks how a model's embeddings are pooled over a segment."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

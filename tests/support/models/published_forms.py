@@ -4,8 +4,6 @@
 prints commands to run them.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 import sys

@@ -1,7 +1,5 @@
 """Checkpoints of tiny random transformers models, for offline tests."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

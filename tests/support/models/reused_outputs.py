@@ -1,7 +1,5 @@
 """A model that writes every result into the same tensor, as wrappers of CUDA graphs and inference engines do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest import mock

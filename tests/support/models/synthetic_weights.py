@@ -3,8 +3,6 @@
 The reference outputs in `tests/golden` were computed with these weights, so the rule in `tensor` must not change.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A tiny random checkpoint of EmbeddingGemma 2."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

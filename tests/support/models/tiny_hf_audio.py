@@ -1,7 +1,5 @@
 """Tiny random checkpoints of transformers' audio encoders."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A tiny random checkpoint of PE-AV."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -3,8 +3,6 @@
 The chat templates render one user message as the published templates do.
 """
 
-from __future__ import annotations
-
 import string
 from collections.abc import Callable, Iterable, Sequence
 from fractions import Fraction

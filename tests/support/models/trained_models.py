@@ -1,7 +1,5 @@
 """Small models that stand for fine-tuned ones, and their embeddings as timm computes them."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Model families whose embeddings show what they were given: the numbers of `numbered` frames, or audio samples."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Tiny transformers models for the tests of fine-tuning, with an input and the embeddings that transformers gives."""
 
-from __future__ import annotations
-
 import wave
 from collections.abc import Callable
 from dataclasses import dataclass, field

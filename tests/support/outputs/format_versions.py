@@ -6,8 +6,6 @@
     PYTHONPATH=tests python -m support.outputs.format_versions tests/golden/format_N
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -7,8 +7,6 @@
 outputs/test_legacy_formats.py checks that later versions skip, read and convert these outputs.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 from itertools import islice

@@ -8,8 +8,6 @@ command is:
 outputs/test_legacy_outputs.py checks that later versions skip these outputs instead of extracting the features again.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -7,8 +7,6 @@
 runner/test_defect_audit.py checks that later releases keep these outputs, and warn once about the incorrect ones.
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Output folders with given embeddings, for the tests of metrics."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A video whose frames show their numbers, and models that save one time step per frame."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Short videos, and helpers that extract their `colour` feature into dataset formats."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

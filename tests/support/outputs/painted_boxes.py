@@ -1,7 +1,5 @@
 """Videos with a painted rectangle, and a model that finds the rectangle by its color."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 The folders were written once, each with its release and that release's copy of this script. Do not write them again.
 """
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Outputs of the built-in `caption` and `ask` with given values, in the layout that a run writes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path

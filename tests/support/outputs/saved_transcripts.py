@@ -1,7 +1,5 @@
 """Outputs of `speech` with given words, in the layout that a run writes."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The sets of clips and the synthetic weights on which cd-fvd and fadtk computed `golden/standards.npz`."""
 
-from __future__ import annotations
-
 from itertools import islice
 from pathlib import Path
 from typing import Any

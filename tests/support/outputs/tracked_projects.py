@@ -1,7 +1,5 @@
 """Does to a project's files what workflow and data-versioning tools do, without these tools."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

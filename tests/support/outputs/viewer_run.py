@@ -1,7 +1,5 @@
 """Fixtures for the viewer: three short videos with known features, in the layout that a run writes."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

@@ -7,8 +7,6 @@ fingerprint tells them apart. Files also change during a run, two runs overlap, 
 With `--limited`, times are coarse, inode numbers change and names ignore case.
 """
 
-from __future__ import annotations
-
 import argparse
 import errno
 import hashlib

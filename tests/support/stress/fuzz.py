@@ -8,8 +8,6 @@ exception in a reason, no more embeddings than the packets allow, and bounded me
 that crashes or hangs the process, stays in the `--keep` folder, with its seed and mutation in its name.
 """
 
-from __future__ import annotations
-
 import argparse
 import faulthandler
 import logging

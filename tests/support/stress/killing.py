@@ -9,8 +9,6 @@ undisturbed run, if a video is done twice, or if a video is restarted although i
 `make test-slow` runs the same check with fewer kills and lighter workers.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

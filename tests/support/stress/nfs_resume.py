@@ -3,8 +3,6 @@
 Run it in `scripts/nfs.sh`, as `make test-nfs` does. Any arguments are the feature, videos and options of `extract`.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

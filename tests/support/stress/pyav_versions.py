@@ -3,8 +3,6 @@
 The first run saves its results. Run the same command in an environment with another PyAV to print the differences.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import logging

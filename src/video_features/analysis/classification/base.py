@@ -1,7 +1,5 @@
 """The interface of a classification method."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads labels from the names of the folders that hold the videos, as in `cat/a.mp4` or `train/cat/a.mp4`."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections import defaultdict

@@ -3,8 +3,6 @@
 A video or group is never split between training and test, since its near-identical frames would inflate the accuracy.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import warnings

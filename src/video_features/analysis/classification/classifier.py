@@ -1,7 +1,5 @@
 """A trained classifier: its predictions as labeled time ranges, and its file (safetensors with a JSON header)."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

@@ -1,7 +1,5 @@
 """`classify`: ranks the features in a folder, trains a classifier on the best (or loads a classifier), and predicts."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -1,7 +1,5 @@
 """Keeps identical files, and the clips of one source, in one fold: a classifier recognizes one from the others."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import chain

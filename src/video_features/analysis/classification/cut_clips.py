@@ -1,7 +1,5 @@
 """What a folder of `cut` says about its clips: which video each comes from, and its labels."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """The labels of saved videos, and their division into a training split and a held-out split."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Reads labels from tables, class folders or paths, and decides which of them are held out."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

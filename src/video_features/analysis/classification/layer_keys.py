@@ -1,7 +1,5 @@
 """The keys that select one layer of an output that has several: `layer8` after `extract --layers 4,8,12`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import NamedTuple
 

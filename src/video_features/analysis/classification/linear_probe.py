@@ -1,7 +1,5 @@
 """A linear probe: logistic regression on standardized embeddings."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Warnings about the labeled videos that have no embeddings. Each video is reported once, with its cause if known."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 

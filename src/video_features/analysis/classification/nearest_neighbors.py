@@ -1,7 +1,5 @@
 """A vote of the k nearest neighbors by cosine similarity."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 import numpy as np

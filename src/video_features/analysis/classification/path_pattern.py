@@ -7,8 +7,6 @@ The result is that of a regular expression with a greedy `*` and lazy names. Suc
 so the fixed-length pieces between the wildcards are searched for one by one, each at most twice.
 """
 
-from __future__ import annotations
-
 import fnmatch
 import re
 

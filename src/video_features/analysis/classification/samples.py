@@ -7,8 +7,6 @@
     samples    walk  walk   –    eat   eat    –      (– is ignored, or background)
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Checks that two sets of embeddings are separate, and hold one kind of value."""
 
-from __future__ import annotations
-
 from ...errors import OutputError, SettingsError
 from ...messages import Hint, either
 from ...outputs.comparison.one_kind import Mixture, find_kind

@@ -1,7 +1,5 @@
 """The results of `find_duplicates`, their report, and their two files: the pairs and the videos to keep."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import astuple, dataclass, field
 from pathlib import PurePath

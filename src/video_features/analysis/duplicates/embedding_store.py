@@ -3,8 +3,6 @@
 Blank content is recognized by its similarity to the embeddings of solid colors or of silence.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 import os

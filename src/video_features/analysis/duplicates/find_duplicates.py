@@ -1,7 +1,5 @@
 """`find_duplicates`: matches the videos of an output folder, and lists the pairs and the videos to keep."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import defaultdict

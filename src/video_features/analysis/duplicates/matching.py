@@ -10,8 +10,6 @@ The embeddings of two videos are aligned in temporal order, at any playback spee
 Shots of `--per shot` outputs and separately extracted time ranges are matched like videos, but never within one file.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence

@@ -7,8 +7,6 @@ separate many close pairs, so this is repeated with different random centroids:
     round 2    a e | a′ c d | b b′       b meets b′
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 

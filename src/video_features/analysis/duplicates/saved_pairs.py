@@ -1,7 +1,5 @@
 """Reads a saved table of pairs. A pair holds only while both of its outputs exist as they were compared."""
 
-from __future__ import annotations
-
 import logging
 from functools import cached_property
 

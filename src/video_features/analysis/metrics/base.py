@@ -10,8 +10,6 @@ The intervals come from balanced half-sample replication (McCarthy, 1969):
 Resampling with replacement would repeat videos, which inflates every distance and makes samples their own neighbors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property

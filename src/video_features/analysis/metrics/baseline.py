@@ -14,8 +14,6 @@ and its halves. A replica has the comparison's ratio of sizes, but a generated s
 is treated as equally large, which extrapolates better. Metrics that depend on the ratio itself keep the true ratio.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Check whether two sets of embeddings are comparable, from their metadata."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace

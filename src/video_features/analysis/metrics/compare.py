@@ -1,7 +1,5 @@
 """`compare`: check that two sets of features are comparable, read them once, and compute metrics with their caveats."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The results of `compare`, and their report."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """Temporal consistency. VBench: Huang et al., 2024, https://arxiv.org/abs/2311.17982, as in vbench 0.1.5."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import numpy as np

@@ -5,8 +5,6 @@ FAD: Kilgour et al., 2019, https://arxiv.org/abs/1812.08466
 FAD∞ and the per-song distance: Gui et al., 2024, https://arxiv.org/abs/2311.01616, as in fadtk 1.1.0
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import reduce
 from statistics import fmean

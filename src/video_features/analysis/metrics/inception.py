@@ -3,8 +3,6 @@
 Salimans et al., 2016, https://arxiv.org/abs/1606.03498, as in torch-fidelity 0.4.0 with one split
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 

@@ -5,8 +5,6 @@ KAD: Chung et al., 2025, https://arxiv.org/abs/2502.15602, as in kadtk 1.1.0
 JEDi: Luo et al., 2024, https://arxiv.org/abs/2410.05203, as in videojedi 1.1.0
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from itertools import product
 

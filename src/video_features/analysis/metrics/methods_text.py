@@ -1,7 +1,5 @@
 """Describes how a metric was computed, for the methods section of a paper."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 

@@ -1,7 +1,5 @@
 """The sets being compared. Each is one model's features in an output folder, or a summary file of their moments."""
 
-from __future__ import annotations
-
 import io
 import json
 import zlib

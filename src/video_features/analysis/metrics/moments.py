@@ -1,7 +1,5 @@
 """Mergeable mean and covariance statistics."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property

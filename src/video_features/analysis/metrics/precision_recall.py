@@ -3,8 +3,6 @@
 Naeem et al., 2020, https://arxiv.org/abs/2002.09797, as in prdc 0.2
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Check whether saved embeddings match the published definition of FVD or FAD, and list the deviations."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from importlib import import_module

@@ -3,8 +3,6 @@
 CLIPScore: Hessel et al., 2021, https://arxiv.org/abs/2104.08718, scaled as in torchmetrics 1.9.0
 """
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Iterable, Mapping

@@ -6,8 +6,6 @@
 A metric uses all groups. Its confidence interval uses half of the groups at a time, so no video is read twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Draw search hits as a grid of frames with captions. Each query starts a new row."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """The items that search works on: the videos and outputs of an `OutputIndex`, with their embedding spaces."""
 
-from __future__ import annotations
-
 import json
 import logging
 from bisect import bisect_right

@@ -1,7 +1,5 @@
 """Locates saved boxes and keypoints in the displayed frame, and outlines a hit's box in its thumbnail."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The result of `search`, and how it is displayed: one table per query, and thumbnails in a notebook."""
 
-from __future__ import annotations
-
 import base64
 import io
 import logging

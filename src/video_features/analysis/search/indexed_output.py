@@ -8,8 +8,6 @@ from the chunk's mean loses far less than quantizing the embeddings themselves:
 For a unit query, the true cosine similarity is thus within `error` of the estimate (Cauchy-Schwarz).
 """
 
-from __future__ import annotations
-
 import json
 import math
 from collections import defaultdict

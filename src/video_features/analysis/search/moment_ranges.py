@@ -9,8 +9,6 @@ area between the scores and a threshold below the peak is largest. It thus bridg
 The constants were chosen on the tuning half of benchmarks/moments.py.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -5,8 +5,6 @@ A query image is read as extraction would read it, so that the same pixels give 
 The argument `model` is the model that the user has passed. Without it, only an installed model can embed a query.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import logging

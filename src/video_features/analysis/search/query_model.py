@@ -1,7 +1,5 @@
 """`QueryModel`: a model that the user passes as `feature`, to embed the queries for its saved outputs."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterator

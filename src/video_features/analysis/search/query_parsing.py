@@ -1,7 +1,5 @@
 """The kinds of search queries, and how they are given as arguments or in a file."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -6,8 +6,6 @@ embeddings are read and scored only when its bound exceeds the score of every pe
 `moment_ranges.py` then decides the time range of each hit.
 """
 
-from __future__ import annotations
-
 import heapq
 import logging
 import math

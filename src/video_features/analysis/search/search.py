@@ -1,7 +1,5 @@
 """`search`, the entry point for the command line and for Python."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence

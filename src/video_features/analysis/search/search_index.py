@@ -4,8 +4,6 @@ saved features ──► 8-bit embeddings   ──► leading principal componen
                    in the `IndexCache`    in memory, for the overview map and for shortlisting videos
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import threading

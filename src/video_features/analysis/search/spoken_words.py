@@ -14,8 +14,6 @@ A number is one word. It keeps its inner punctuation, with "." for a decimal sep
                  "35", "3", "000", "350"  not found
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from bisect import bisect_right

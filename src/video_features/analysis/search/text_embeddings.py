@@ -1,7 +1,5 @@
 """Embed texts with the text encoder of a model such as CLIP."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Rank whole videos by the cosine similarity of their mean embeddings to a query. The means are cached."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """The columns of the table. Each class computes one group of them, for all rows of a video at once."""
 
-from __future__ import annotations
-
 import logging
 import math
 import re

@@ -9,8 +9,6 @@ valid condition at its operators, from lowest to highest precedence, to find out
         score                                    arithmetic and functions: must be a number
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -12,8 +12,6 @@ lies in one of four positions, and within each position, the order of the ranges
 So one sweep per position finds its best range for every row, and only these four ranges are compared.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left, bisect_right
 from collections import deque

@@ -1,7 +1,5 @@
 """Holds the rows of a table on disk, to select them by an SQL condition and to summarize them in bounded memory."""
 
-from __future__ import annotations
-
 import logging
 import math
 import pickle

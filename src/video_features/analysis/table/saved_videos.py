@@ -1,7 +1,5 @@
 """The outputs that a table is computed from, and messages about missing outputs."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Decides on the rows and columns of a table, and computes the rows one video at a time."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

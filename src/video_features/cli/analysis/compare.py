@@ -1,7 +1,5 @@
 """`video-features compare`: metrics such as FVD and FAD, computed from saved features."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

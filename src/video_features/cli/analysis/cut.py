@@ -1,7 +1,5 @@
 """`video-features cut`: runs the job, and prints its outcomes and a summary as text or JSON lines."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Sequence

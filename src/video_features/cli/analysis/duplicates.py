@@ -1,7 +1,5 @@
 """`video-features duplicates`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 

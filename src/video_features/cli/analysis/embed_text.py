@@ -1,7 +1,5 @@
 """`video-features embed-text`."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`video-features search`."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Runs the demo: embeds the videos, searches them, prints the hits and draws the figure."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The demo's two searches, and their results: each query's best hit, and its score at every time step."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`video-features doctor`: reports the environment, and checks that models download, load and run."""
 
-from __future__ import annotations
-
 import logging
 import sys
 

@@ -1,7 +1,5 @@
 """Describes the installation and the machine."""
 
-from __future__ import annotations
-
 import logging
 import platform
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Reports which core libraries and extras work: they are installed, recent enough, and can be imported."""
 
-from __future__ import annotations
-
 import importlib
 import importlib.metadata
 import logging

@@ -1,7 +1,5 @@
 """Checks that GPU decoding, GPU preprocessing and CUDA graphs give the same results as plain PyTorch on the CPU."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

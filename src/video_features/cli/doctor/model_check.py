@@ -1,7 +1,5 @@
 """Checks on a generated clip that a model downloads, loads and runs, and that a GPU agrees with the CPU."""
 
-from __future__ import annotations
-
 import math
 import tempfile
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Runs an extractor on a clip and records the calls of its models, to verify that each model really ran."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace

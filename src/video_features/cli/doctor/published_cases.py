@@ -3,8 +3,6 @@
 The reference saved its features of a sample video for its own tests, and its documentation has some logits.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """`doctor --published`: runs the published cases on the user's device, and reports their errors and speeds."""
 
-from __future__ import annotations
-
 import gc
 import logging
 import platform

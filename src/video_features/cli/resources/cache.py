@@ -1,7 +1,5 @@
 """`video-features cache`."""
 
-from __future__ import annotations
-
 import click
 
 from ..._utils.text_tables import format_table

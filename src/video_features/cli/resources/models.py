@@ -1,7 +1,5 @@
 """`video-features models`."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import click

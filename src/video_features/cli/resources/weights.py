@@ -1,7 +1,5 @@
 """`video-features weights list`, `fetch` and `verify`."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Shows one caption and its answers at the end of a run, because the shape (1, 1) says nothing about a text."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING

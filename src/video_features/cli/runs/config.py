@@ -4,8 +4,6 @@ A config is split into features, paths and settings. The keys of the reference t
 accepted too, and keys that do not apply here are dropped.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`video-features convert` and `video-features push`."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from pathlib import Path

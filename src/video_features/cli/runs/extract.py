@@ -4,8 +4,6 @@ The settings are declared in `settings/`. `_utils/option_names.py` gives some of
 `extraction_fps`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import os
 import sys

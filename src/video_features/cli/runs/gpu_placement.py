@@ -1,7 +1,5 @@
 """Chooses the GPUs and the number of worker processes for `video-features extract`, unless the user has."""
 
-from __future__ import annotations
-
 import dataclasses
 import logging
 import os

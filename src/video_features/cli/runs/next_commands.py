@@ -1,7 +1,5 @@
 """Shows each way to continue after a refusal as a complete command: the user's own, with a few arguments changed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Groups the options in the help of `video-features extract FEATURE`: `-h` shows only the common options."""
 
-from __future__ import annotations
-
 import os
 import re
 from functools import cache

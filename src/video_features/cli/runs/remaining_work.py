@@ -1,7 +1,5 @@
 """Counts what is left of a run that has stopped early. Outputs that an earlier run has finished are not left."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs a job or a dry run, and prints its outcomes and a summary as text or JSON lines."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Explains what it takes to follow a warning's advice after the run has saved its outputs."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import fields
 

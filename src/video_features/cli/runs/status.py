@@ -1,7 +1,5 @@
 """`video-features status`."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 

@@ -1,7 +1,5 @@
 """What a run shows in a terminal in place of a line per video and per step."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Iterator

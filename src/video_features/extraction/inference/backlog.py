@@ -5,8 +5,6 @@ waits until no queue is full and its frames fit into the memory budget. A starte
 wait cannot deadlock.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable
 from concurrent.futures import FIRST_COMPLETED, Future, wait

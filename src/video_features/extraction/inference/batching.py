@@ -1,7 +1,5 @@
 """Groups windows into batches, also across videos, and runs the model on them in the background."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence

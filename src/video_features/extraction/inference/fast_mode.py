@@ -4,8 +4,6 @@
 and PyTorch's resize filter. The resulting `FastChoices` then pick the number format and CUDA graphs for each device.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any

@@ -1,7 +1,5 @@
 """`ModelHost`: the weights, the loaded model and the batch size of a `Stream`."""
 
-from __future__ import annotations
-
 import copy
 import logging
 import math

@@ -1,7 +1,5 @@
 """`PreprocessingTask`: preprocesses one chunk in the background, and keeps the results for the windows that use it."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterable, Sequence

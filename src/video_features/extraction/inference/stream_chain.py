@@ -8,8 +8,6 @@ For I3D's flow stream, one chain feeds another:
     I3D        0 … 3     4 … 7                windows of 4 flow fields, step 4; field 8 is never computed
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Decides which items make up each input of a model: a sliding window, or the clip of a time step."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple

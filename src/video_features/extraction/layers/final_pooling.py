@@ -9,8 +9,6 @@ Unless the model's library declares its feature map, the result is a guess, beca
 scores instead of features.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack

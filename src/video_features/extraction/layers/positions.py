@@ -17,8 +17,6 @@ convolutions on local windows of a frame, or along each patch's time axis, lose 
 at one length.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import re

@@ -1,7 +1,5 @@
 """Makes the streams of any extractor return the layers, submodules or feature map that its settings select."""
 
-from __future__ import annotations
-
 import logging
 import math
 from pathlib import Path

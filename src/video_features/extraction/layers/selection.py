@@ -1,7 +1,5 @@
 """`OutputSelection`: the settings `pool`, `layer`, `layers`, `modules` and `token_grid`, and the shapes they give."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Literal, NamedTuple

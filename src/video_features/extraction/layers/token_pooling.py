@@ -1,7 +1,5 @@
 """Collects the outputs of submodules in one forward pass, and pools their tokens."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress

@@ -5,8 +5,6 @@
 3. Another pass with one input shows which axes of each tensor are channels and positions.
 """
 
-from __future__ import annotations
-
 import difflib
 import logging
 from collections import Counter

@@ -4,8 +4,6 @@ FeaturePipeline    samples, preprocesses and batches the decoded frames or audio
 VideoPipeline      calls the `read` and `compute` methods of a `VideoModel`
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

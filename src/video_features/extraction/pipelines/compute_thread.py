@@ -4,8 +4,6 @@ decoding thread    read a | read b    | write a, read c | write b …
 compute thread            | compute a | compute b       | compute c …
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Any

@@ -5,8 +5,6 @@
 All of these work on chunks. The decoding thread waits only when its `Backlog` is full.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """The decoding loop: reads a source once, gathers its frames into chunks, and pushes them to every pipeline."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence

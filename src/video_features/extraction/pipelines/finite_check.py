@@ -1,7 +1,5 @@
 """`FiniteCheck`: no video is saved with NaN or infinity."""
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Mapping, Sequence

@@ -7,8 +7,6 @@ When no frame is waiting, the incomplete batch runs at once, so that results are
     batches of 4     [0 1 2 3] [4 5]     [6]       [7]
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, closing
 from typing import Any

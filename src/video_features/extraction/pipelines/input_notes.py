@@ -1,7 +1,5 @@
 """Notes what `extract`'s defaults would have done differently, for settings that turn them off."""
 
-from __future__ import annotations
-
 from array import array
 
 import numpy as np

@@ -8,8 +8,6 @@ Features share one pass, unless they need the shots or the sentences of the sour
     speech pass      r21d, segments=sentences
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial

@@ -1,7 +1,5 @@
 """Assembles the `Features` of a pipeline, with their metadata."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The pipeline of a `VideoModel`, whose own code reads the frames and computes the outputs."""
 
-from __future__ import annotations
-
 import gc
 import logging
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The scores of all classes for one time step, their mean over several steps, and their best classes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

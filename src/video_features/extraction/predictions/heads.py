@@ -1,7 +1,5 @@
 """PyTorch modules that give a model the output that `Stream` expects: (features, logits or None)."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

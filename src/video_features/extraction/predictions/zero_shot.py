@@ -1,7 +1,5 @@
 """Zero-shot classification. It runs outside the model, so that new prompts need no new conversion to OpenVINO."""
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

@@ -1,7 +1,5 @@
 """Crops, padding and stacking of frames and windows, for both NumPy arrays and PyTorch tensors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

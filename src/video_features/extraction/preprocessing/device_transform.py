@@ -5,8 +5,6 @@ Both color conversion and antialiased resizing use integer arithmetic, which giv
     select the needed region → upload → YUV to RGB → resize one axis, then the other → crop → normalize
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Sequence
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Lets a transform read only the pixels of a frame that it needs."""
 
-from __future__ import annotations
-
 from types import EllipsisType
 
 import numpy as np

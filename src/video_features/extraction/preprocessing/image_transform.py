@@ -1,7 +1,5 @@
 """Resizes, crops and normalizes frames: the declarative `ImageTransform`, and functions for what it cannot express."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sized
 from dataclasses import dataclass, replace

@@ -12,8 +12,6 @@ PyTorch's filters on floats are reproduced only up to float32 rounding. OpenCV's
 itself is called.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """`BatchCheck`: makes sure that real inputs give the same features in a batch as alone."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ MPS needs this: some of its operations return wrong values without an error, dep
 macOS (https://github.com/pytorch/pytorch/issues/197114).
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

@@ -3,8 +3,6 @@
 Do not change the two test inputs: saved outputs record a model's results for them, to detect changes of the model.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`ModelMeasurer`: runs the test passes of a `ModelProbe`, on a temporary copy of a model or on the loaded model."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """`PackedOutputs`: packs a model's dictionary or integer outputs into the single float tensor that runtimes expect."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

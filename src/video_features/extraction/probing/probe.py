@@ -16,8 +16,6 @@ For any further input size, only the layout of the outputs is measured. `BatchCh
 If the settings select submodules, earlier passes locate the submodules: see `layers/tracing.py`.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from abc import ABC, abstractmethod

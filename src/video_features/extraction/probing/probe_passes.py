@@ -1,7 +1,5 @@
 """Helpers that build and run a model for `ModelMeasurer` without changing global state, such as random seeds."""
 
-from __future__ import annotations
-
 import gc
 import pickle
 import random

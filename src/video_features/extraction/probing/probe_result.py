@@ -1,7 +1,5 @@
 """What a `ModelProbe` finds out about a model. Results are cached as JSON, and reading them needs no PyTorch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any

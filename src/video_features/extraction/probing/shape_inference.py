@@ -1,7 +1,5 @@
 """Runs a model to find its output keys, shapes and dtypes. Users' models are run even with declared shapes."""
 
-from __future__ import annotations
-
 import math
 import re
 from pathlib import Path

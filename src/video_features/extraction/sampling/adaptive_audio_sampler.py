@@ -1,7 +1,5 @@
 """Cuts audio into windows that depend on its content, such as those that a voice activity detector chooses."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from fractions import Fraction

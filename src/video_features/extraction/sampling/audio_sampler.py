@@ -1,7 +1,5 @@
 """Downmixes audio to mono, resamples it, and cuts it into windows."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from fractions import Fraction

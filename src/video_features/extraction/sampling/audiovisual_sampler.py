@@ -1,7 +1,5 @@
 """Pairs each selected frame with the audio that plays while it is displayed."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence

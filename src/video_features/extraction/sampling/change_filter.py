@@ -6,8 +6,6 @@ the largest difference in any cell, so that a small object or one line of text c
 A small word that is replaced by an equally dark word leaves the means unchanged, so single pixels are compared too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from fractions import Fraction

@@ -3,8 +3,6 @@
 `StatePooler` then averages the model's states over the window of each step.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from dataclasses import replace

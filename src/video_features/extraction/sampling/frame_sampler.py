@@ -1,7 +1,5 @@
 """Selects the frames of a video: all of them, at a constant rate, or a fixed number."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from fractions import Fraction

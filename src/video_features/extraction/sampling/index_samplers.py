@@ -3,8 +3,6 @@
 A selected frame keeps its presentation time, and lasts until the next selected frame.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from fractions import Fraction

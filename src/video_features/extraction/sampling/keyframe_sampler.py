@@ -7,8 +7,6 @@ to the next keyframe, it is moved back by half an interval. For a minimum gap of
     selected    x       x           x       x     x       x
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

@@ -8,8 +8,6 @@ can no longer change the step. Unlike for a file, a frame that two windows share
                    2 3 4 5                after frame 5
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import deque

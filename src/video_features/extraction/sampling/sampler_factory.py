@@ -1,7 +1,5 @@
 """Chooses the sampler of a feature, from what its model takes and from the settings."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

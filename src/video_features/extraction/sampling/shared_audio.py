@@ -1,7 +1,5 @@
 """Feeds the samplers of a time range from the audio pass that all ranges of the file share."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Chooses the frame numbers of each time step. The numbers ascend, and may repeat or lie outside the video."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from fractions import Fraction

@@ -9,8 +9,6 @@ A sampler yields each needed frame once, and `iter_step_items` says which of the
 A clip model takes a step's items as its input. For other models, `StepPooler` averages the items' embeddings.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction

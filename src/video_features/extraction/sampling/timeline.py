@@ -8,8 +8,6 @@
 The steps depend only on the source and the time range, so they are the same for every feature.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable
 from fractions import Fraction

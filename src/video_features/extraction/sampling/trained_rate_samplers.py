@@ -9,8 +9,6 @@ If that step would leave a video or segment without a clip, one clip is spread o
 At a variable frame rate, frames are sampled by time instead.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ A chunk of decoded frames passes through these steps. Only the third differs bet
     fill losses → split at gaps → select rows and set their times → limit → reframe → drop unchanged frames
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

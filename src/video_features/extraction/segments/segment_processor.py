@@ -3,8 +3,6 @@
 sampler → chunks of a size that suits the models → a chain for each stream → time steps
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from fractions import Fraction
 from itertools import groupby

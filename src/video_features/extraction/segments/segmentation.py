@@ -5,8 +5,6 @@ windows    0 1 2 3                 10 11 12 13            the second shot is too
                2 3 4 5
 """
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_left, bisect_right
 from collections import deque

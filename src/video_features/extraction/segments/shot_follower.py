@@ -7,8 +7,6 @@ The detector confirms a cut only some frames later. Decoded frames are held unti
     segments   [0, 5)      [5, …                          the last one is open until its cut is confirmed
 """
 
-from __future__ import annotations
-
 import copy
 import logging
 import math

@@ -7,8 +7,6 @@ As in `align`, the weight of a state is its overlap with the window:
     result    (2a + b)/3  …     e     e         or, if the audio really ends there, the embedding of silence
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """Pools embeddings over time: over a segment for `per`, and over a step's window for `every` and `steps`."""
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_left
 from collections import deque

@@ -1,7 +1,5 @@
 """Checks what `VideoModel.compute` returns, and converts it to the arrays that are stored."""
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence

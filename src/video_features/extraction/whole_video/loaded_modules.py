@@ -1,7 +1,5 @@
 """Finds the PyTorch modules that a `VideoModel`'s `load_model` has loaded, and identifies their weights."""
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import logging

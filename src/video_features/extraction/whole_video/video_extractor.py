@@ -1,7 +1,5 @@
 """The extractor of a `VideoModel`: it loads the user's model, and calls the user's methods for a `VideoPipeline`."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 import traceback

@@ -4,8 +4,6 @@ A "sequential" archive, such as a .tar.gz, can only be listed by decompressing a
 entry in a run's inputs, and the job that takes it discovers its videos while extracting their features.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import posixpath

@@ -1,7 +1,5 @@
 """Lists the inputs in object storage. Files are classified by name, without a request per file."""
 
-from __future__ import annotations
-
 import glob
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Lists the inputs in local folders and for local glob patterns, excluding the outputs of previous runs."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Iterable, Sequence

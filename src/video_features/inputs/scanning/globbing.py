@@ -1,7 +1,5 @@
 """Matches glob patterns, walks folders to find their matches, and checks whether a walk would reach a given path."""
 
-from __future__ import annotations
-
 import errno
 import glob
 import logging

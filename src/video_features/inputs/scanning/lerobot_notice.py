@@ -1,7 +1,5 @@
 """Warns if a scan meets a LeRobot dataset, whose files may join several episodes."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 

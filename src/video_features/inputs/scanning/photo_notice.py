@@ -1,7 +1,5 @@
 """Warns about the photos that the scan of a tree or an archive leaves out, but not about thumbnails and frames."""
 
-from __future__ import annotations
-
 import logging
 import re
 from collections import Counter

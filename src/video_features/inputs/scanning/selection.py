@@ -4,8 +4,6 @@ Folders, archives and object storage all use `select_inputs`, each with its own 
 summarized in docs/reference/folders.md. Changing a rule changes which videos users' existing commands extract.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections import Counter

@@ -3,8 +3,6 @@
 docs/reference/folders.md summarizes them.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

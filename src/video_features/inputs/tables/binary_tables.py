@@ -1,7 +1,5 @@
 """Readers for Parquet files and Excel workbooks."""
 
-from __future__ import annotations
-
 import csv
 import datetime
 import io

@@ -14,8 +14,6 @@ The columns that describe the video files depend on the version of BORIS:
     late 8, 9     `Time offset (s)` has been added to all times
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Parsing table cells: paths, frame rates, and times such as `62.5`, `1m2.5s`, `01:02.5` or `00:01:02,500`."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Recognizes the table that `cut` writes beside its clips. Its `path` and times describe the clips' sources."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Checks a `column_map` against a table, and suggests one where the columns cannot be guessed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import chain, islice
 

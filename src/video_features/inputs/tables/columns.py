@@ -12,8 +12,6 @@ A column that lists several labeled time ranges in each cell, as in Charades, is
                                              AB12C  c147     c147   2.2            4.0
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

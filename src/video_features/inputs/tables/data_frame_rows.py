@@ -1,7 +1,5 @@
 """Reads a DataFrame as the rows that its Parquet file would have, with no other library than the DataFrame's own."""
 
-from __future__ import annotations
-
 import datetime
 import logging
 import os

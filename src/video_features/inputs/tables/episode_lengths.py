@@ -10,8 +10,6 @@ LeRobot ignores `to_timestamp` and the end of the file, so there are datasets in
 The time range identifies a saved output, so a range that already selects the right frames is left as it is.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from bisect import bisect_left

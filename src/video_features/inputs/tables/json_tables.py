@@ -1,7 +1,5 @@
 """Row readers for JSON and JSON Lines, which find the rows at any depth of a document."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator

@@ -10,8 +10,6 @@ A label file (SRT, WebVTT, Audacity) lists the segments of one video, without na
 If a.mov starts at 10:00:00:00, this is the segment from 1 s to 4 s.
 """
 
-from __future__ import annotations
-
 import html
 import logging
 import re

@@ -8,8 +8,6 @@
 Both versions declare the paths of their files in `meta/info.json`.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import re

@@ -1,7 +1,5 @@
 """Size limits of lists and tables, which SECURITY.md documents. Input beyond them is slow to inspect, and a mistake."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sized
 from itertools import count

@@ -7,8 +7,6 @@ With `ranges=timestamps,label=sentences`:
                                                     a      3              5            Bye.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import re

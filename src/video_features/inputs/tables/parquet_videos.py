@@ -1,7 +1,5 @@
 """Reads a Parquet file with embedded videos as a table. Each row's path points to the video in that row."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice

@@ -1,7 +1,5 @@
 """Resolving a table row to a file: `video_root`, missing extensions and Unicode normalization."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -9,8 +9,6 @@ past the end. So the other rows of the table are considered too:
     d.mp4   4–14             has 12 s: not cut, but reported if most files are, since it may be cut at a keyframe
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, defaultdict
 from enum import Enum, auto

@@ -7,8 +7,6 @@ a, from 117 to 127 s    diving/a_000117_000127.mp4 (Kinetics) or a_000117.mp4 (V
 train/a.mp4             train/00.tar/a.mp4 or train.zip/a.mp4, unless there is such a plain file
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import posixpath

@@ -1,7 +1,5 @@
 """Reads the start and the end of each row of a table, in seconds."""
 
-from __future__ import annotations
-
 import datetime
 import re
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Detects the format of a list or table, and reads the rows of plain lists and CSV."""
 
-from __future__ import annotations
-
 import io
 import logging
 import re

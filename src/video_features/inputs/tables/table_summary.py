@@ -1,7 +1,5 @@
 """Reports in one line which columns of a table were used, so that the user can notice a wrong guess."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence

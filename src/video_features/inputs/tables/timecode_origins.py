@@ -1,7 +1,5 @@
 """Converts a table's timecodes to times that count from the first frame of the video."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from decimal import Decimal

@@ -9,8 +9,6 @@ season = 1, episode = 2   whole numbers: may be a range only if they differ betw
 start                     lacks its end, if it differs between the rows of one video
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 from typing import Any

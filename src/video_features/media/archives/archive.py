@@ -1,7 +1,5 @@
 """`Archive`: lists the members of an archive once, caches the listing on disk, and looks up videos by name."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

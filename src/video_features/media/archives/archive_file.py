@@ -1,7 +1,5 @@
 """`ArchiveFile`: reads the bytes of a local, split or remote archive, and selects the reader for its format."""
 
-from __future__ import annotations
-
 import errno
 import io
 import logging

@@ -1,7 +1,5 @@
 """The base class `ArchiveReader`, and the limits on the number and size of an archive's members."""
 
-from __future__ import annotations
-
 import io
 import posixpath
 from abc import ABC, abstractmethod

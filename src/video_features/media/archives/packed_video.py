@@ -8,8 +8,6 @@ temporary copy along with its task:
 A process without that link, such as a worker on another machine, decompresses the member by itself.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

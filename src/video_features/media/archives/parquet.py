@@ -5,8 +5,6 @@ wrist/a.mp4                  from a further column
 episode_000007/000012.png    from a column of images, if there are no videos
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """tar archives: plain, or compressed with gzip, bzip2, xz or Zstandard."""
 
-from __future__ import annotations
-
 import importlib
 import io
 import re

@@ -1,7 +1,5 @@
 """ZIP archives. Each member is compressed by itself, if at all, so they can be read in any order."""
 
-from __future__ import annotations
-
 import io
 import stat
 import struct

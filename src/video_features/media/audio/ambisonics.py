@@ -7,8 +7,6 @@
 | WAV (.amb) | the B-format GUID in the header |
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import IO, TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Finds the weight of each channel in a mono mix."""
 
-from __future__ import annotations
-
 import math
 from functools import cache
 from typing import cast

@@ -1,7 +1,5 @@
 """Downmixes audio to mono, as the `channels` setting specifies."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from fractions import Fraction
 from functools import cached_property

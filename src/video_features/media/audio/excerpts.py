@@ -6,8 +6,6 @@
 The excerpts depend only on the file, so all time ranges get the same verdict.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Converts the sample format, the channel layout or the rate of FFmpeg's audio frames."""
 
-from __future__ import annotations
-
 from typing import cast
 
 from av.audio.frame import AudioFrame

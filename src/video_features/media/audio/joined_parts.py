@@ -7,8 +7,6 @@ rarely exactly as long as the video:
     read      video 0----4 4----8     audio 0-----4.1 4-----8.1      the overlap is trimmed
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Tallies the audio that cannot be decoded, and recognizes the tags and padding that are no loss."""
 
-from __future__ import annotations
-
 import re
 from fractions import Fraction
 from typing import IO

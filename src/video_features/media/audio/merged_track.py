@@ -1,7 +1,5 @@
 """Reads several mono streams as the channels of one recording, as cameras store their microphones in MXF and MOV."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace

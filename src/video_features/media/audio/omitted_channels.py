@@ -5,8 +5,6 @@ layout alone does not prove that this channel has only bass. Excerpts of the tra
 silent in all of them, and is then heard elsewhere, is the whole track decoded.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import numpy as np

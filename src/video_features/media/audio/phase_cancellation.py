@@ -7,8 +7,6 @@ counts only if it lasts, or if it dominates the track:
     ranges                  [-------)
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from fractions import Fraction
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Resamples audio to a model's sample rate, as a stream."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import numpy as np

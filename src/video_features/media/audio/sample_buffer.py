@@ -1,7 +1,5 @@
 """Joins decoded audio frames into one array."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

@@ -11,8 +11,6 @@ Only a few passes can pause, because each holds a file and a decoder. A shuffled
 to a pass that had to be closed. Whenever this happens, the next few passes decode ahead, and then close their files.
 """
 
-from __future__ import annotations
-
 import copy
 import itertools
 import logging

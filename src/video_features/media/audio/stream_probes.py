@@ -4,8 +4,6 @@ FFmpeg probes only the first seconds of a file. A camera may declare audio and r
 start much later than its video.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Iterator
 from fractions import Fraction

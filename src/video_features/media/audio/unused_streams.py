@@ -1,7 +1,5 @@
 """Finds the audio streams that nobody listens to: silence, and the timecode that cameras record as audio."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING

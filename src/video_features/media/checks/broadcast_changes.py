@@ -9,8 +9,6 @@ FFmpeg joins a new ID to the stream that had its place in the program map, whate
 It does not connect the streams of another program to those of the first.
 """
 
-from __future__ import annotations
-
 import io
 import logging
 from contextlib import closing

@@ -4,8 +4,6 @@ With several decoder threads, FFmpeg's error concealment is not deterministic, b
 other threads have got. So from the first damaged or lost frame on, the video is decoded again with a single thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from fractions import Fraction
 from itertools import islice

@@ -9,8 +9,6 @@
 | ASF, WMV | an object in the header |
 """
 
-from __future__ import annotations
-
 import io
 import re
 import struct

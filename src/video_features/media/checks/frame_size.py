@@ -1,7 +1,5 @@
 """Limits on the size of a frame, which SECURITY.md documents."""
 
-from __future__ import annotations
-
 import logging
 import math
 from io import BytesIO

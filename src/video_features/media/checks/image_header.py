@@ -1,7 +1,5 @@
 """Opens images with Pillow, within the size limit that SECURITY.md documents."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, cast
 

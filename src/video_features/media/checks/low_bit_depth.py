@@ -1,7 +1,5 @@
 """Refuses frames with more than 8 bits that would shrink to a few gray levels, as those of many cameras do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ...errors import MediaError

@@ -1,7 +1,5 @@
 """Detects motion photos: JPEG or HEIC images with an MP4 video appended, of which FFmpeg reads only the image."""
 
-from __future__ import annotations
-
 import re
 
 from ..containers.container import Container

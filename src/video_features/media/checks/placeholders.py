@@ -1,7 +1,5 @@
 """Recognizes the text files that version control leaves in place of large files."""
 
-from __future__ import annotations
-
 from ...storage.atomic_write import Readable
 
 # Maps the first bytes of a pointer file to the error message.

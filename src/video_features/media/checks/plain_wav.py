@@ -3,8 +3,6 @@
 FFmpeg tests the first 32 packets of such a file against every format, which takes longer than decoding a short clip.
 """
 
-from __future__ import annotations
-
 from typing import IO
 
 import numpy as np

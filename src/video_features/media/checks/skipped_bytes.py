@@ -12,8 +12,6 @@ AVI stores no timestamps, and FFmpeg numbers the packets that it finds. So it do
 lost too. The packets after a loss are therefore moved back to their true times.
 """
 
-from __future__ import annotations
-
 import io
 import math
 import re

@@ -4,8 +4,6 @@ A stream that ends before its declared duration does not prove truncation. Some 
 original file, and some files have timestamps that do not start at 0.
 """
 
-from __future__ import annotations
-
 import io
 import re
 from fractions import Fraction

@@ -6,8 +6,6 @@ byte  0        1        2                  3                    4
       major    minor    profile (7 bits)   level and 3 flags    compatibility (4 bits)
 """
 
-from __future__ import annotations
-
 import struct
 from typing import IO, TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The base class of a file's audio and video tracks: decodes packets and checks that no data is missing."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Recognizes stream titles that name a language, as in a dubbed file that has no language tags."""
 
-from __future__ import annotations
-
 import re
 
 # The common languages of dubs, by their English and their own names.

@@ -1,7 +1,5 @@
 """Finds the audio of an MPEG file that declares it only after the first seconds, which are all that FFmpeg probes."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """The FFmpeg-based source: selects a file's streams and plans the decoding passes over it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from contextlib import closing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Remembers what a scan of a file has found, so that each time range of the file need not scan it again."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections.abc import Callable, Hashable

@@ -1,7 +1,5 @@
 """Reads the start timecode that a camera or an editor has stamped on a video file."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from ...errors import MediaError

@@ -1,7 +1,5 @@
 """Finds the packets that a broadcast has moved to another stream ID, which older releases skipped."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from fractions import Fraction

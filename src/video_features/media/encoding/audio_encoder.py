@@ -1,7 +1,5 @@
 """Encodes audio samples as AAC, FLAC or PCM."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import TYPE_CHECKING, Literal
 

@@ -9,8 +9,6 @@ index, so that the media data does not move:
 See Google's Spherical Video V2 and Spatial Audio RFCs, and for `vexu` Apple's stereo video extensions of ISOBMFF.
 """
 
-from __future__ import annotations
-
 import io
 import logging
 import struct

@@ -3,8 +3,6 @@
 `FrameFormatter` first rotates the frames, gives them the same even size, and converts them to YUV 4:2:0.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterable, Mapping
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Frames in a NumPy file, which is memory-mapped if it is local."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import IO, Any

@@ -4,8 +4,6 @@ images    0 1 2     5 6
 frames    0 1 2---- 5 6        the images after a hole keep their times
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 from fractions import Fraction

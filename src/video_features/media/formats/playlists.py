@@ -7,8 +7,6 @@ placeholders, and `HlsPlaylist` opens their targets.
     ../day1/part7.ts?key=…              →       http://part/7.ts
 """
 
-from __future__ import annotations
-
 import base64
 import io
 import posixpath

@@ -1,7 +1,5 @@
 """Reads image folders and arrays, where frame k is displayed at k / fps, and converts Pillow images to RGB frames."""
 
-from __future__ import annotations
-
 import copy
 import re
 import sys

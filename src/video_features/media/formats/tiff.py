@@ -3,8 +3,6 @@
 FFmpeg decodes only the first page, and turns JPEG-compressed pages into noise.
 """
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Iterator

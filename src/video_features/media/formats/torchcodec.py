@@ -1,7 +1,5 @@
 """Reads the frames of torchcodec's `VideoDecoder`, with their own timestamps."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 
 import numpy as np

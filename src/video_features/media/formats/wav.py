@@ -4,8 +4,6 @@ FFmpeg trusts the header. So it misses audio that a recorder wrote after its las
 32-bit sizes wrap around. It also decodes noise from samples that have fewer valid bits than they occupy.
 """
 
-from __future__ import annotations
-
 import io
 import math
 import re

@@ -1,7 +1,5 @@
 """`Fingerprint`: identifies the content of a local video, whatever its name, folder and modification time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path

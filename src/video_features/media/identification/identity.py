@@ -1,7 +1,5 @@
 """Finds a source's output name, size and modification time without decoding it."""
 
-from __future__ import annotations
-
 import logging
 import os
 import stat

@@ -1,7 +1,5 @@
 """A hash of three small blocks, which distinguishes videos and archives without reading them in full."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 from collections.abc import Sequence

@@ -3,8 +3,6 @@
 Each element has a name, a size and a payload, which may consist of further elements.
 """
 
-from __future__ import annotations
-
 import io
 import struct
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ The durations of edits, tracks and the movie are in ticks of the movie's timesca
 32 bits, and a box of version 1 in 64 bits.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from fractions import Fraction

@@ -8,8 +8,6 @@ In field-coded H.264, as in camcorder and TV footage, each field of a frame is a
 FFmpeg's decoder outputs frames, but the packets, rates and durations that it reports refer to fields.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass

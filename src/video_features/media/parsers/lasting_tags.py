@@ -4,8 +4,6 @@ joined clips   plain   tagged   plain
 full decode    plain   tagged   tagged      so the tagged clip must not be skipped
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

@@ -7,8 +7,6 @@ time        0   0   0   0   0   0   1   1   1   1   1   1
 selected            ^                       ^                 the first channel, at the middle depth
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

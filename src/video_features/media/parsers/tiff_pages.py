@@ -1,7 +1,5 @@
 """Lists the pages of a TIFF file without Pillow and without reading any pixels."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from itertools import islice

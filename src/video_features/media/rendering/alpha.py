@@ -3,8 +3,6 @@
 WebM attaches alpha to the packets of VP8 and VP9. AVIF and HEIC store it as a grayscale stream of its own.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from bisect import bisect_right

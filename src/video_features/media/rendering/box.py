@@ -1,7 +1,5 @@
 """Applies the setting `box`: a fixed region of the displayed frame."""
 
-from __future__ import annotations
-
 import math
 from typing import NamedTuple
 

@@ -9,8 +9,6 @@ FFmpeg's `crop` filter only moves the start of each plane. That is correct only 
 In NV12 and in formats with more than 8 bits, a crop off the grid even starts in the middle of a sample.
 """
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import cast
 

@@ -1,7 +1,5 @@
 """`ColorTags`: the color primaries and transfer characteristics that a frame declares."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 BT709, BT2020, DCI_P3, DISPLAY_P3 = 1, 9, 11, 12  # color primaries in ITU-T H.273

@@ -7,8 +7,6 @@
 | Matroska, WebM | `PixelCropLeft` and its siblings |
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from itertools import islice

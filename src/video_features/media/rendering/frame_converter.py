@@ -1,7 +1,5 @@
 """Converts decoded frames to what a player displays, by the steps of a `RenderPlan`."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from functools import cache, partial

@@ -9,8 +9,6 @@ whether the display size describes one view or both. So the shape of the view de
     16:9     32:9    16:9          stacked, at half the height
 """
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import NamedTuple
 

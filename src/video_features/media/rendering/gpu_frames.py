@@ -1,7 +1,5 @@
 """Frames in the memory of an NVIDIA GPU: their planes as tensors, and copies for the CPU."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from av.video.frame import VideoFrame

@@ -7,8 +7,6 @@ versions of FFmpeg expand the range with other rounding, so the steps before enc
 integer arithmetic of FFmpeg 4 and 5 on x86.
 """
 
-from __future__ import annotations
-
 import io
 import math
 from fractions import Fraction

@@ -6,8 +6,6 @@ A thermal camera that counts hundredths of a kelvin records a room like this:
     8 bits   0 .............. 114 ▒▒ 119 ................ 255
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 deinterlace → crop (container, stereo view) → resize and convert to RGB → tone-map → composite → rotate
 """
 
-from __future__ import annotations
-
 from fractions import Fraction
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -8,8 +8,6 @@ the equivalent of this FFmpeg filter chain:
 SDR with wider primaries needs only `zscale=p=bt709`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import cache
 from typing import Any

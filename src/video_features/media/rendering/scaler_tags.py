@@ -4,8 +4,6 @@ The scaler checks these tags even if it only changes the size or the pixel forma
 Tags are numbered as in ITU-T H.273.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from av.video.format import VideoFormat

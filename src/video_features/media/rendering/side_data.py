@@ -1,7 +1,5 @@
 """Reads how to display a frame from FFmpeg's side data: its orientation, and the packing of two stereo views."""
 
-from __future__ import annotations
-
 import struct
 from fractions import Fraction
 from typing import Any, NamedTuple, cast

@@ -8,8 +8,6 @@ The samples lie at the same times as in a full decode, unless the skipped packet
 ignores gaps and overlaps up to `MIN_AUDIO_GAP_SECONDS`, whereas a seek follows the timestamps.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import sys

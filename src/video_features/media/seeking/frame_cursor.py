@@ -6,8 +6,6 @@ decoded    d d d                                           d d d        1 and 5 
            d d d d d d d d                                              2 starts a pass, which 3 and 4 continue
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable, Generator, Sequence

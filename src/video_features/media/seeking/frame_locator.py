@@ -9,8 +9,6 @@ index, because the packets that follow a lost packet may yield no frames:
 If the index is wrong, the locator decodes the video in order, as extraction does.
 """
 
-from __future__ import annotations
-
 import copy
 import logging
 from bisect import bisect_left

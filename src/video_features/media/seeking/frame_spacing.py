@@ -1,7 +1,5 @@
 """Reads the spacing of frames from an MP4's index. `has_constant_rate` compares average rates, and misses gaps."""
 
-from __future__ import annotations
-
 from fractions import Fraction
 from itertools import pairwise
 

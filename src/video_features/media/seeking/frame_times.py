@@ -1,7 +1,5 @@
 """Finds the presentation times of all frames of a file: from its packets if they prove them, or else by decoding."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterable
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """Finds a video's keyframes without decoding it. A keyframe is a packet that `ffprobe -show_packets` flags with K."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import suppress

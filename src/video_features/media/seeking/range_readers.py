@@ -1,7 +1,5 @@
 """Reads the frames or the audio of arbitrary time ranges, for clips and thumbnails. Seeks where that is exact."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import deque

@@ -10,8 +10,6 @@ In a regular video, each packet yields one frame at a known time, so frames can 
 An irregular video is decoded in order, which also reports its damage.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from itertools import islice

@@ -10,8 +10,6 @@ The same holds for the version of x264 that encoded each clip, and for the tags 
 See `stream_start` for the state from the first keyframe.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable, Generator, Iterator, Sequence

@@ -14,8 +14,6 @@ What a decoder makes of damaged data depends on all that it has decoded before. 
 a pass from the start of the file takes over.
 """
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_right
 from collections import deque

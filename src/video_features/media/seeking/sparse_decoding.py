@@ -12,8 +12,6 @@ The first keyframe is always decoded, because it sets some of the decoder's stat
 To verify the index, the first few frames and the last frame are also decoded, unless only keyframes are wanted.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 from collections.abc import Callable, Iterator

@@ -11,8 +11,6 @@ FFmpeg's decoders keep some facts from the first keyframe for the rest of the st
 A reset of the decoder keeps this state. So every way of seeking decodes the first keyframe before it seeks.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator, Sequence
 from fractions import Fraction

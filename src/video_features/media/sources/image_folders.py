@@ -1,7 +1,5 @@
 """Lists the images of a folder as video frames."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -4,8 +4,6 @@ img_00001.jpg  img_00002.jpg  flow_x_00001.jpg  flow_x_00002.jpg    two videos: 
 DSC_0001.jpg   DSC_0002.jpg   IMG_0003.jpg      IMG_0004.jpg        one video, because the numbers continue
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Recognizes a LeRobot dataset by its `meta/info.json`, which declares its cameras, file paths and frame rate."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

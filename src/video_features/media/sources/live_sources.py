@@ -1,7 +1,5 @@
 """Sources that are read once, while they arrive, and may have no end: an iterator of frames, and a pipe."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Collection, Iterator
 from contextlib import AbstractContextManager, contextmanager

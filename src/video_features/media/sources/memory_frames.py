@@ -1,7 +1,5 @@
 """Frames that a Python program holds or generates: arrays, tensors and PIL images, in RGB or gray."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import re

@@ -1,7 +1,5 @@
 """Sources without a path: the bytes of a video file, a pipe, or a torchcodec decoder."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import logging

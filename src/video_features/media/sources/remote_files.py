@@ -4,8 +4,6 @@ Decoders need random access. If a server does not support range requests, the fi
 file.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import shutil

@@ -1,7 +1,5 @@
 """`SourceHandle`: gives each process its own open copy of a source, after a fork and after pickling."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from typing import Any

@@ -12,8 +12,6 @@ again. A file may still change after that, which `read_version` detects.
 The functions at the end look up paths that have not been identified, such as the paths in saved metadata.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Sequence

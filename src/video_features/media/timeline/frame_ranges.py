@@ -11,8 +11,6 @@ A frame that is already on screen when the range starts is also included in two 
 range, or if the frame stays on screen for at least another second, as a presentation slide does.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable
 from decimal import Decimal

@@ -4,8 +4,6 @@ Times are exact fractions of a second. With floats, a rounding error could chang
 starts exactly halfway between two sampling times.
 """
 
-from __future__ import annotations
-
 import math
 from fractions import Fraction
 from typing import Any

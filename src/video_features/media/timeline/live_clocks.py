@@ -9,8 +9,6 @@ Timestamps stand still after a backward jump if the stream has passed through `f
 each packet by at most one tick.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
 from fractions import Fraction

@@ -1,7 +1,5 @@
 """`Segment`: a time range of a video or an audio file."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 from fractions import Fraction

@@ -7,8 +7,6 @@ keep        a a a b b b b b c c c  c
 drop        a a a b b b         c  c
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence

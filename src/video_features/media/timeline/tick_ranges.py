@@ -1,7 +1,5 @@
 """`TickRanges`: the exact start and end times of consecutive frames or time steps, as arrays of integers."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Sequence

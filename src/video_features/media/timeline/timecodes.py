@@ -8,8 +8,6 @@ minute, except every tenth. No frame is dropped:
     drop-frame   00:00:59;28  00:00:59;29  00:01:00;02
 """
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

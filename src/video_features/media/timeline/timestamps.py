@@ -1,7 +1,5 @@
 """Presentation times of frames, gaps between them, and the repair of faulty video and audio timestamps."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

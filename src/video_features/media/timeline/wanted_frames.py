@@ -1,7 +1,5 @@
 """Finds the frames that a `FramePredicate` selects, without testing each frame."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from fractions import Fraction
 from itertools import pairwise

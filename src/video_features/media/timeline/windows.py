@@ -1,7 +1,5 @@
 """Sliding windows over frames and audio samples. Each window yields one embedding."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ FFmpeg's guesses for the PTS of such packets are wrong. The n-th displayed frame
     its guessed PTS    1  4  3  5  2
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import NamedTuple
 

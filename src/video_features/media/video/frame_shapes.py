@@ -1,7 +1,5 @@
 """The shape of a video's frames at given times. It changes with the resolution, and with a rotation in the stream."""
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_left
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Gives each decoded frame its start time, from timestamps that may be missing, reordered or damaged."""
 
-from __future__ import annotations
-
 import weakref
 from fractions import Fraction
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 Only the decoder's work is saved. Both passes read every packet, and each pass makes its own checks and warnings.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Any, NamedTuple
 

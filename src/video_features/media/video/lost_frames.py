@@ -6,8 +6,6 @@
 An interval without frames is a loss only with such evidence, because screen recordings have pauses too.
 """
 
-from __future__ import annotations
-
 import math
 from heapq import heappop, heappush
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Decodes video on an NVIDIA GPU and keeps the frames there. Unsupported videos fall back to the CPU."""
 
-from __future__ import annotations
-
 import ctypes
 import sys
 from collections.abc import Iterable

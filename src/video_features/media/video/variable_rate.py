@@ -5,8 +5,6 @@ late end    |  |  |  |  |  |  |        |      a stream copy has cut off the last
 variable    ||||||||||               |   |
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Finds and reports the frames that a decoding pass loses, and applies the limits of `media/losses.py`."""
 
-from __future__ import annotations
-
 import weakref
 from fractions import Fraction
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The settings and layers of image models that can also output their patch tokens."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """Extracts the patch tokens that an image model computes before pooling."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Protocol
 

@@ -4,8 +4,6 @@ He et al.: Deep Residual Learning for Image Recognition, 2015, https://arxiv.org
 along which the first convolution of a block has a kernel size of 1 or 3.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Converts the tokenizers of transformers and open_clip, which import PyTorch, to a `PortableTokenizer`."""
 
-from __future__ import annotations
-
 import base64
 import html
 import json

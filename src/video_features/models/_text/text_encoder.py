@@ -1,7 +1,5 @@
 """`TextEncoder`: embeds texts on the CPU, with a model and a tokenizer that are converted once and cached."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import logging

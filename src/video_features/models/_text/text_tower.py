@@ -1,7 +1,5 @@
 """`TextTower`: the PyTorch side of a text encoder."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 
 from torch import Tensor, nn

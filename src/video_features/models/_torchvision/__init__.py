@@ -1,7 +1,5 @@
 """Helpers for torchvision's weight enums that do not import PyTorch."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

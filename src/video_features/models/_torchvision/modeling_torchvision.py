@@ -1,7 +1,5 @@
 """Loads torchvision models (https://github.com/pytorch/vision). The features are the input of the last module."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Code shared by the families that load models from Hugging Face transformers."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from ...errors import SettingsError

@@ -1,7 +1,5 @@
 """`TransformersModel`, the base class of families that load a transformers checkpoint from the Hub or a folder."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import importlib.util

@@ -4,8 +4,6 @@ A checkpoint is loaded into the same model class that saved it, including any ta
 tensors can be detected. The encoder is then taken from that model. Tensors of parts that do not run may be missing.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 import warnings

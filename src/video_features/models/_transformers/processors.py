@@ -8,8 +8,6 @@ The audio formulas follow `transformers.audio_utils` and the feature extractors 
 https://github.com/huggingface/transformers/tree/main/src/transformers/models.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import asdict, replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Reports configs that a trainer has saved with a checkpoint, and that a run would not use."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

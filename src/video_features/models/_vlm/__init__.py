@@ -4,8 +4,6 @@ frames → clip_chain ─┬→ local_stream  → chat_prompts → modeling_vlm
                      └→ served_stream → request_pool → chat_client → server_connection
 """
 
-from __future__ import annotations
-
 import copy
 import logging
 import sys

@@ -1,7 +1,5 @@
 """`ChatStream`: what `caption` and `ask` need from a vision-language model, wherever it runs."""
 
-from __future__ import annotations
-
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence

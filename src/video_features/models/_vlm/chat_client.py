@@ -7,8 +7,6 @@ a request is refused → the gray image, with the same prompt and fields
    └─ none is          ServerError, which stops the run
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math

@@ -1,7 +1,5 @@
 """Turns a clip and a text into the inputs of a transformers chat model, with the checkpoint's own processor."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from pathlib import Path

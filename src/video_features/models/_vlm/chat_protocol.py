@@ -1,7 +1,5 @@
 """The messages and replies of OpenAI's chat protocol."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -5,8 +5,6 @@ steps     |   0   | 1 |
 clips      0 2 3   4 5            the sampler's clip is 4 5 5, but no frame is sent twice
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Keeps the vision encoder's latest outputs, so that a clip's frames are encoded once for all prompts about them."""
 
-from __future__ import annotations
-
 import copy
 import functools
 import hashlib

@@ -1,7 +1,5 @@
 """Runs a transformers chat model in this process, one clip at a time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass

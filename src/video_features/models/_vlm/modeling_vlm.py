@@ -1,7 +1,5 @@
 """A chat model with images from transformers, https://github.com/huggingface/transformers."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Mapping, Sequence

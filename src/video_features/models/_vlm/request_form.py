@@ -1,7 +1,5 @@
 """The fields of a request beside its message, and the search for a form of them that a server accepts."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Keeps a fixed number of requests in flight, across the videos and the features of a process."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import threading

@@ -1,7 +1,5 @@
 """Chooses one of a server's models, and checks that the same model writes all replies of a run."""
 
-from __future__ import annotations
-
 import difflib
 import logging
 import threading

@@ -1,7 +1,5 @@
 """Sends each clip to an inference server, and checks that the server's model has seen all of its frames."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future

@@ -1,7 +1,5 @@
 """Exchanges JSON with a model's server: the key, retries, and an error for each way in which a request fails."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

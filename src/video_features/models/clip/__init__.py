@@ -7,8 +7,6 @@ whose open_clip config asks for it.
            tokens instead: mean (N, D), cls (N, D) or tokens (N, h, w, D)
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import sys

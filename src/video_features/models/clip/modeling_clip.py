@@ -4,8 +4,6 @@ Radford et al.: Learning Transferable Visual Models From Natural Language Superv
 https://arxiv.org/abs/2103.00020. The implementation is https://github.com/mlfoundations/open_clip.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections import Counter

@@ -1,7 +1,5 @@
 """Queries open_clip's catalog without building models: names, weights, licenses, dimensions and preprocessing."""
 
-from __future__ import annotations
-
 import importlib.util
 import sys
 from fnmatch import fnmatchcase

@@ -4,8 +4,6 @@ We download and cache these files ourselves. open_clip would request them from t
 are retried for minutes when the machine is offline.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from ...storage.paths.locations import is_file

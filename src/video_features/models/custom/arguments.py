@@ -4,8 +4,6 @@ Model files are executed. Never pass these functions a name that was read from a
 recipe.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

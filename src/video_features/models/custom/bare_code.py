@@ -1,7 +1,5 @@
 """A user's source code or bytecode without its comments and annotations, for comparing two versions of a model."""
 
-from __future__ import annotations
-
 import ast
 import dis
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """`CustomFeature`: a user's own model, with its name and its identity."""
 
-from __future__ import annotations
-
 import pickle
 from collections.abc import Callable
 from dataclasses import dataclass, field, fields, replace

@@ -3,8 +3,6 @@
 The digest never walks their internals, so that a release can rename or add fields without changing it.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import MISSING, Field, fields, is_dataclass
 from typing import Any

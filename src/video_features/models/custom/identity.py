@@ -4,8 +4,6 @@ Such a model has no package version. It is identified by a digest of its code, a
 generated test inputs.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import logging

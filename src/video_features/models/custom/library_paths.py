@@ -1,7 +1,5 @@
 """Distinguishes the user's source files from those of Python, installed packages and this package."""
 
-from __future__ import annotations
-
 import site
 import sysconfig
 from functools import cache

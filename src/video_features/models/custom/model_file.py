@@ -1,7 +1,5 @@
 """Takes a model family from a Python file: `my_model.py`, or `my_model.py:Name` if it defines several."""
 
-from __future__ import annotations
-
 import ast
 import hashlib
 import inspect

@@ -6,8 +6,6 @@ return the stale contents of its own dictionary:
     self.layer.register_forward_hook(lambda layer, inputs, output: self.outputs.update(layer=output))
 """
 
-from __future__ import annotations
-
 import copy
 import sys
 from collections.abc import Callable, Iterable, Iterator

@@ -10,8 +10,6 @@ Comments and annotations can change a digest, through source files and bytecode.
 digest without them, as an alias under which its outputs are recognized.
 """
 
-from __future__ import annotations
-
 import hashlib
 import inspect
 import logging

@@ -3,8 +3,6 @@
 A rule maps a path that should be ignored to a placeholder, and returns any other value unchanged.
 """
 
-from __future__ import annotations
-
 import inspect
 import os
 from collections.abc import Callable, Mapping

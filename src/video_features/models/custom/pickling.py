@@ -1,7 +1,5 @@
 """Pickles a model for a worker process, including its lambdas and any classes defined in a notebook."""
 
-from __future__ import annotations
-
 import importlib
 import io
 import pkgutil

@@ -8,8 +8,6 @@ key `layer`. Later digests therefore use the state that this key had before the 
 change the digest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Detects a user's module that was edited after Python imported it, as often happens in a notebook."""
 
-from __future__ import annotations
-
 import logging
 import marshal
 import os

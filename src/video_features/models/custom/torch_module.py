@@ -1,7 +1,5 @@
 """Wraps a user's `torch.nn.Module` and its transform in a `ModelFamily`."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

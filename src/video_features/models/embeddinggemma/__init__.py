@@ -7,8 +7,6 @@ https://huggingface.co/google/embeddinggemma-2.
                      of audio, or of both
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial

@@ -6,8 +6,6 @@ outputs:
     <bos> <image> frame 1 </image> <image> frame 2 </image> … <audio> audio </audio> <eos>
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, NamedTuple
 

@@ -5,8 +5,6 @@ and audio to the full window length. All videos then have the same input shape, 
 only once.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass

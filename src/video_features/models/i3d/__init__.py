@@ -14,8 +14,6 @@ A clip has `stack_size` + 1 frames, which yield `stack_size` flow fields. The rg
 With `logits`, the output is the 400 logits instead. FVD uses the logits of the TF-Hub weights (recipe `fvd`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, replace

@@ -1,7 +1,5 @@
 """The JPEG files in which dense_flow (https://github.com/yjxiong/dense_flow) stores resized frames and their flow."""
 
-from __future__ import annotations
-
 import io
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """TV-L1 optical flow, as OpenCV computes it. It has no weights: outputs record the digest of this file instead."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import numpy as np

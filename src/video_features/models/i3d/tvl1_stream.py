@@ -3,8 +3,6 @@
 The steps follow the GPU version of dense_flow (https://github.com/yjxiong/dense_flow at 4490b4e406fe).
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

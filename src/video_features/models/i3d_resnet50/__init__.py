@@ -8,8 +8,6 @@ used for the features of UCF-Crime, ShanghaiTech and XD-Violence. That script ta
     i3d_resnet50   float32 (N, 2048): the last feature map, averaged over time and space
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING

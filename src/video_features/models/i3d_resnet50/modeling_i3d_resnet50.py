@@ -5,8 +5,6 @@ https://github.com/facebookresearch/video-nonlocal-net at 4b5d2dd105aa. https://
 8d3e1da2c2bb converts them to PyTorch.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -6,8 +6,6 @@ processors.
     pe_av   float32 (N, D): the embedding of a clip's frames and audio, or of only one of them with `modality`
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial

@@ -4,8 +4,6 @@ Vyas et al.: Pushing the Frontier of Audiovisual Perception with Large-Scale Mul
 https://arxiv.org/abs/2512.19687.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

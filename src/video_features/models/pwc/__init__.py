@@ -7,8 +7,6 @@ runs on any device.
     pwc   float32 (N − 1, 2, H, W): each pixel's displacement to the right (x) and down (y), in pixels
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar

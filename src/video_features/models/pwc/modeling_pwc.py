@@ -4,8 +4,6 @@ Sun et al.: PWC-Net: CNNs for Optical Flow Using Pyramid, Warping, and Cost Volu
 https://arxiv.org/abs/1709.02371. The model follows https://github.com/sniklaus/pytorch-pwc, without its CUDA kernels.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The size and the unit in which PWC-Net computes flow, and the conversion to those of the frame."""
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

@@ -9,8 +9,6 @@ Five frames per second are reduced to small grayscale images. Each is measured, 
     quality   float32 (N, 8), with the columns of `MEASURE_UNITS`
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reduces frames to small grayscale images, removes their bars, and measures their appearance."""
 
-from __future__ import annotations
-
 import math
 import operator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Loudness per time step, as defined by ITU-R BS.1770 but without gating."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from fractions import Fraction

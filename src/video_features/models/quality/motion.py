@@ -6,8 +6,6 @@
 4. If even the flow does not make them alike, the frames are unrelated, as at a cut.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

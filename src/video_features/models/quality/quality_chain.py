@@ -1,7 +1,5 @@
 """Samples the frames and audio of one time range, measures them in the background, and assembles its time steps."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future

@@ -7,8 +7,6 @@ Preprocessing follows the reference tool, v-iashin/video_features at a2f61b7a4cf
     r21d   float32 (N, 512): the pooled features before `fc`
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, NamedTuple

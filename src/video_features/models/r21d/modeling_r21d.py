@@ -4,8 +4,6 @@ Ghadiyaram et al.: Large-scale Weakly-supervised Pre-training for Video Action R
 https://arxiv.org/abs/1905.00561, converted from Caffe2 by https://github.com/moabitcoin/ig65m-pytorch (release v1.0.0).
 """
 
-from __future__ import annotations
-
 from torch import nn
 from torchvision.models.video.resnet import BasicBlock, Conv2Plus1D, R2Plus1dStem, VideoResNet
 

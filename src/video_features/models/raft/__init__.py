@@ -8,8 +8,6 @@ v-iashin/video_features at a2f61b7a4cf0.
     raft   float32 (N − 1, 2, H, W): each pixel's displacement to the right (x) and down (y), in pixels
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from pathlib import Path

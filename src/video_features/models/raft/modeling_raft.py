@@ -5,8 +5,6 @@ checkpoint has either torchvision's tensor names or the authors' (https://github
 with `module.`.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Pads frames to a multiple of RAFT's stride, and removes that padding from the flow."""
 
-from __future__ import annotations
-
 import numpy as np
 import numpy.typing as npt
 

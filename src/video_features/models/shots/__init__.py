@@ -11,8 +11,6 @@ provide context, and their scores are discarded:
             hard cut). Both are 0 at the end of the video, and where `max_seconds` has split a shot
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from fractions import Fraction

@@ -8,8 +8,6 @@ of each window. A score then stands for a group of frames, within which the cut 
     groups      0 0 1 1 2 2 2 3 3 4 4 4      the model finds that frame 4 is the last of its shot
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from fractions import Fraction
 from itertools import pairwise

@@ -4,8 +4,6 @@ Souček and Lokoč: TransNet V2: An effective deep network architecture for fast
 https://arxiv.org/abs/2008.04838
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import torch

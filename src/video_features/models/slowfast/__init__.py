@@ -9,8 +9,6 @@ Caffe2 model for the QVHighlights, Charades-STA and TVSum features that Moment-D
                averaged over time and space. `slow_r50` has only the slow pathway: (N, 2048)
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ published tensors follow https://github.com/facebookresearch/pytorchvideo at f31
 checkpoints of https://github.com/facebookresearch/SlowFast.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from functools import partial

@@ -7,8 +7,6 @@ Any Whisper checkpoint in the format of transformers works, from the Hub or a lo
     speech   float32 (N, 1): the probability of each word. The words are in `Features.texts`
 """
 
-from __future__ import annotations
-
 import logging
 import re
 from collections.abc import Mapping, Sequence

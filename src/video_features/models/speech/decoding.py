@@ -3,8 +3,6 @@
 Each step also returns its cross-attention, so aligning the words needs no further pass.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field

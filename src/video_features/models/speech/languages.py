@@ -10,8 +10,6 @@ each utterance is first screened cheaply, reusing the window's encoder output. O
 another language are encoded again, for confirmation. A recording in one language thus takes little extra time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby, pairwise

@@ -3,8 +3,6 @@
 The library's own decoder grows its cache with every token, so OpenVINO would need a conversion for each length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Transcribes a batch of windows into timed words, and retries the windows in which Whisper detectably fails."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace

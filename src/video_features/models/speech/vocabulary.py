@@ -1,7 +1,5 @@
 """What decoding needs to know about a Whisper checkpoint, read once with transformers and then cached on disk."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The model is tiny and recurrent, so it would gain nothing from PyTorch or OpenVI
 the audio. The package `silero_vad` is never imported, because it imports PyTorch and limits PyTorch to one thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path

@@ -9,8 +9,6 @@ since Whisper would invent text for it. Where there is no pause, windows overlap
 words.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction

@@ -7,8 +7,6 @@
 The cross-attention is filtered as in https://github.com/openai/whisper/blob/main/whisper/timing.py.
 """
 
-from __future__ import annotations
-
 import codecs
 import unicodedata
 from collections.abc import Iterator, Sequence

@@ -7,8 +7,6 @@ authors publish each model in three equivalent files; this family reads `.torchv
     sscd   float32 (N, 512), L2-normalized
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """SSCD: torchvision's ResNet-50 with generalized mean (GeM) pooling, whose last layer outputs the descriptor."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

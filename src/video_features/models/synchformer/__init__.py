@@ -9,8 +9,6 @@ Clips overlap by half. MMAudio concatenates the vectors of all clips, including 
 clips, `values.reshape(-1, 768)` gives MMAudio's features of shape (192, 768).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Literal

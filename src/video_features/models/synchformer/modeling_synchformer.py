@@ -6,8 +6,6 @@ https://arxiv.org/abs/2401.16423. It is a ViT-B/16 on pairs of frames, whose lay
 https://arxiv.org/abs/2102.05095), plus one layer that aggregates the patches of each pair into a vector.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from pathlib import Path
 

@@ -9,8 +9,6 @@ folder that timm has saved, or by its repository on the Hugging Face Hub: `hf-hu
 The weights of tf_efficientnet_lite0 may also come from an installed package: see `lite0.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import sys

@@ -1,7 +1,5 @@
 """Loads timm models (https://github.com/huggingface/pytorch-image-models), split into backbone and classifier."""
 
-from __future__ import annotations
-
 import copy
 import difflib
 import itertools

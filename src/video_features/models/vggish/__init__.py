@@ -11,8 +11,6 @@ averaged before resampling.
 With `before_relu`, the last ReLU is left out, as for FAD: see the recipe `fad-vggish`.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, replace

@@ -5,8 +5,6 @@ and quantization follow AudioSet's release (https://github.com/tensorflow/models
 were converted by https://github.com/harritaylor/torchvggish (release v0.1).
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import torch

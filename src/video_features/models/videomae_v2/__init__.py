@@ -11,8 +11,6 @@ A checkpoint may have any number of classes. Content-debiased FVD (recipe `fvd-v
 fine-tuned on Something-Something V2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

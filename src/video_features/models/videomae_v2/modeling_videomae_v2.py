@@ -4,8 +4,6 @@ Wang et al.: VideoMAE V2: Scaling Video Masked Autoencoders with Dual Masking, 2
 Sizes, names and weights come from https://github.com/OpenGVLab/VideoMAEv2 at 29eab1e8a588.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from functools import partial
 from pathlib import Path

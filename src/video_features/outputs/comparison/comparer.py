@@ -1,7 +1,5 @@
 """`Comparer`: the differences between saved outputs and wanted settings that a use does not allow."""
 
-from __future__ import annotations
-
 from collections.abc import Container
 from typing import NamedTuple
 

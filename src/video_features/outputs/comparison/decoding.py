@@ -9,8 +9,6 @@ The corrections leave most videos untouched. Three sources can show that, and ar
 If none of them answers, the effect is unknown, and the outputs count as different.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Callable, Container, Sequence

@@ -3,8 +3,6 @@
 Only this module knows how `fast`, `counts_as`, former defaults and digest schemes affect a comparison.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Container, Mapping
 from typing import Any, NamedTuple

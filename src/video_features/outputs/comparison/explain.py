@@ -1,7 +1,5 @@
 """Turns differences into messages. Nothing is decided here."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

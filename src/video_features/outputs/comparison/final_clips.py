@@ -1,7 +1,5 @@
 """Whether another value of `tail` would add or remove a clip at the end of a saved video."""
 
-from __future__ import annotations
-
 from ...model_info.trained_inputs import is_shorter_than_clip, may_gain_final_clip, may_have_dropped_tail
 from ..provenance import Provenance
 from ..readers.caching.catalog_entry import CatalogEntry

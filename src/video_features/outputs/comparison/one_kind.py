@@ -1,7 +1,5 @@
 """Whether many outputs hold one kind of value: there are settings that would give each of them its values."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial

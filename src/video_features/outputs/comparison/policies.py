@@ -3,8 +3,6 @@
 No policy allows `Effect.DECODING`. `Comparer` still accepts any difference that leaves a video untouched.
 """
 
-from __future__ import annotations
-
 from ...settings.shared import Effect
 
 type Policy = frozenset[Effect]

@@ -1,7 +1,5 @@
 """Finds and reads the finished videos of one model, both in shards and not yet packed."""
 
-from __future__ import annotations
-
 import logging
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """`DatasetSink`: saves features in a format that holds many videos per file."""
 
-from __future__ import annotations
-
 import logging
 import math
 import posixpath

@@ -1,7 +1,5 @@
 """Moves finished videos from their own files into shards, in a background thread during a run and at its end."""
 
-from __future__ import annotations
-
 import logging
 import math
 import posixpath

@@ -1,7 +1,5 @@
 """The JSON index that every shard embeds: its videos and their metadata."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Iterator, Mapping, Sequence

@@ -9,8 +9,6 @@ A user's model may return another type for each video. Promotion never changes a
     no time steps   anything      the type and shape of video b
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -9,8 +9,6 @@ The generated description                    replaced; kept below the new text i
 <!-- video-features push: end -->
 """
 
-from __future__ import annotations
-
 import glob
 import json
 import logging

@@ -1,7 +1,5 @@
 """Uploads files to a dataset on the Hugging Face Hub within its storage limits, and reads its card."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, deque
 from collections.abc import Iterable, Mapping

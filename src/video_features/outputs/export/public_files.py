@@ -1,7 +1,5 @@
 """Writes copies of sidecars and shards that have public paths. Equal input gives equal bytes, which the Hub skips."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -7,8 +7,6 @@
 The JSON is rewritten as it is, so that it keeps its format version and the keys that this module does not know.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import defaultdict

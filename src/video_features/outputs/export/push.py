@@ -1,7 +1,5 @@
 """`push`: uploads saved outputs to the Hugging Face Hub, with a dataset card."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -5,8 +5,6 @@ srt, vtt, edl, otio   talk.srt                                            one fi
 txt                   talk.txt                                            one file per video, named as trainers expect
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import posixpath

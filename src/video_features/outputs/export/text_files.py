@@ -3,8 +3,6 @@
 Trainers and players find these files by their names. So a user's file keeps its name, unless `overwrite` is set.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from collections.abc import Iterable

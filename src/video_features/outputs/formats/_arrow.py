@@ -5,8 +5,6 @@ column per output, such as I3D's `rgb` and `flow`), scales such as `clip_scale` 
 source, padded_frames. A video without time steps has no rows, and appears only in the shard's index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 A format is a module that defines `FORMAT`, either in this folder or in the entry point group `video_features.formats`.
 """
 
-from __future__ import annotations
-
 import copyreg
 import importlib
 import logging

@@ -1,7 +1,5 @@
 """HDF5 shards, with one group per video and one dataset per array."""
 
-from __future__ import annotations
-
 import gc
 import io
 import threading

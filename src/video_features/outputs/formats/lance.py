@@ -4,8 +4,6 @@ A dataset is a folder that `lance.dataset("clip.lance")` opens. Its subfolder `d
 self-contained. Lance's manifest lists the shards that belong to the dataset, and `commit` updates that list.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import struct

@@ -1,7 +1,5 @@
 """NumPy's `.npy` files."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from ._base import Format

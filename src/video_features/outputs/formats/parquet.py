@@ -1,7 +1,5 @@
 """Parquet shards, which DuckDB, pandas and Spark can query. `_arrow.py` lists the columns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from itertools import accumulate
 from pathlib import Path

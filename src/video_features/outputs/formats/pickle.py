@@ -1,7 +1,5 @@
 """Pickled arrays in `.pkl` files, as v-iashin/video_features writes them."""
 
-from __future__ import annotations
-
 import io
 import pickle
 import pickletools

@@ -1,7 +1,5 @@
 """One `.pt` file per video: a dictionary of tensors that `torch.load` reads with `weights_only=True`."""
 
-from __future__ import annotations
-
 import zipfile
 from typing import IO, Any
 

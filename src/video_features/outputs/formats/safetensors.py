@@ -4,8 +4,6 @@ The arrays of the video `a` are named `a/clip`, `a/start_seconds` and so on. The
 long for that, in the array `video_features`. The format has no strings, so `a/texts` is a JSON list in UTF-8.
 """
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ Each video is a `KEY.json` and a `KEY.npy`. A model with several outputs has one
 Texts have a separate file, `KEY.texts.json`, because older releases parse every list in `KEY.json` as numbers.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import re

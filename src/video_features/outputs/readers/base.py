@@ -1,7 +1,5 @@
 """`SavedOutput`, the interface through which all saved features are read, whatever their format."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterator
 from dataclasses import dataclass, field, replace

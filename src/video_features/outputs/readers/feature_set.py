@@ -1,7 +1,5 @@
 """`FeatureSet`: the outputs of one model in an output folder, as the input to analysis."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence

@@ -1,7 +1,5 @@
 """The files that a command must not write over while it reads an output folder."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from functools import partial

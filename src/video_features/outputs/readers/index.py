@@ -1,7 +1,5 @@
 """`OutputIndex`: the reader through which every command and the viewer access an output folder."""
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -1,7 +1,5 @@
 """`load_features` and `iter_features`, the public functions that read saved features."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

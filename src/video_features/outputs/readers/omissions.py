@@ -1,7 +1,5 @@
 """`Omissions`: what the listing of an output folder has left out, and why."""
 
-from __future__ import annotations
-
 import logging
 from dataclasses import dataclass, field
 

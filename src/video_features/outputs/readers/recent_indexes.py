@@ -8,8 +8,6 @@ Most videos are found by the names of their files. Others, such as a path of ano
     after a change       start over, because videos that are found by name should not wait for a new index
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

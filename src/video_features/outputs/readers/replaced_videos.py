@@ -1,7 +1,5 @@
 """Finds the outputs whose video has been replaced. A result that points at the file would show other footage."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterable

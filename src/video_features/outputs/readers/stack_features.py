@@ -1,7 +1,5 @@
 """`stack_features`, the public function that collects the embeddings of many videos in one matrix."""
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The videos of an output folder's logged runs that have no output, and why."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator

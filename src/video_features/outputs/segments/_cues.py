@@ -1,7 +1,5 @@
 """What the subtitle formats share: each row is a cue, whose text is the column `text` or `label`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import NamedTuple

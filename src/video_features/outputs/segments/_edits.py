@@ -1,7 +1,5 @@
 """Helpers for EDL and OTIO, which give times as frame numbers that count from each file's start timecode."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from dataclasses import dataclass

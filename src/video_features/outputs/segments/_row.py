@@ -1,7 +1,5 @@
 """The rows, header and cells of a segment table. A cell's text is parsed as `pandas.read_csv` would parse it."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

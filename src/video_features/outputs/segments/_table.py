@@ -1,7 +1,5 @@
 """`SegmentTable`, and the functions that write segment tables in the format of a file's suffix."""
 
-from __future__ import annotations
-
 import copy
 import io
 import logging

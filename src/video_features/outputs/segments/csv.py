@@ -6,8 +6,6 @@ missing value. Such text gets a leading apostrophe, which our reader removes:
     =A1 → '=A1      007 → '007      '=A1 → ''=A1      'tis → 'tis
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """A CMX 3600 edit decision list. The format has one timecode rate for all of its videos."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import PurePath
 from typing import IO

@@ -1,7 +1,5 @@
 """A JSON array with one object per row."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Iterable
 from typing import IO

@@ -1,7 +1,5 @@
 """An OpenTimelineIO timeline with one track."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 from typing import IO

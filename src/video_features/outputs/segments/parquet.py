@@ -1,7 +1,5 @@
 """Parquet, with one typed column per column of the table."""
 
-from __future__ import annotations
-
 import json
 import math
 import pickle

@@ -5,8 +5,6 @@ invisible word joiner is inserted into such sequences, so that they are displaye
 braces, so braces are replaced with their full-width forms.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import IO

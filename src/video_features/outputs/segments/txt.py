@@ -1,7 +1,5 @@
 """A list of the rows' videos, one path per line, without times."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import IO
 

@@ -1,7 +1,5 @@
 """WebVTT subtitles, for the `<track>` element of browsers."""
 
-from __future__ import annotations
-
 import html
 from collections.abc import Iterable
 from typing import IO

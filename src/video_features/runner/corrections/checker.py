@@ -1,7 +1,5 @@
 """Checks a finished output for all known defects of older releases."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Detects videos that an older release decoded incorrectly, from their headers and timestamps."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping

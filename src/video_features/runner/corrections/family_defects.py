@@ -1,7 +1,5 @@
 """Detects legacy defects in specific model families, such as I3D and Whisper. See `CORRECTIONS`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from typing import Any

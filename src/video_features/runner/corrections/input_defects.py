@@ -1,7 +1,5 @@
 """Detects the outputs for which older releases gave a model wrong frames, wrong audio or a wrong frame rate."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """The bug fixes that have changed computed feature values. When you add a correction, increment `REVISION`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any

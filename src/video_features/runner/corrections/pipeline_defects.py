@@ -3,8 +3,6 @@
 See `CORRECTIONS` for the defects.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Mapping

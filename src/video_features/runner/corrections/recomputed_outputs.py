@@ -1,7 +1,5 @@
 """Checks a legacy output by recomputing its first time steps, for defects that the metadata cannot reveal."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Finds time ranges for which an older release selected other frames than `FrameRange` does."""
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping

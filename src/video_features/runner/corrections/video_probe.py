@@ -1,7 +1,5 @@
 """Gives access to an output's video, for checks that need more than the saved metadata."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Saves a worker's finished videos in a thread, so that the reader does not wait for the disk."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The interfaces of a run: an `Executor` runs tasks, and an `Observer` follows their progress."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext

@@ -8,8 +8,6 @@
 Log messages never reach the caller of `receive`, so they cannot be mistaken for a reply.
 """
 
-from __future__ import annotations
-
 import logging
 import pickle
 import threading

@@ -1,7 +1,5 @@
 """Checks the requirements of a run's engine, and creates its executor."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 
 from ...errors import SettingsError

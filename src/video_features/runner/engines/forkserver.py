@@ -3,8 +3,6 @@
 Keep this module's imports light: the command starts the server before it imports anything else.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import re

@@ -1,7 +1,5 @@
 """Chooses the executor of one machine, for a local run and inside each Ray worker."""
 
-from __future__ import annotations
-
 from ...runtimes.devices import choose_device
 from ..video_processor import VideoProcessor
 from ..worker_config import WorkerConfig

@@ -4,8 +4,6 @@
 default. Their processes would inherit our preloaded modules and blocked signals, so we run a second server.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import threading

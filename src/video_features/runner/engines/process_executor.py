@@ -1,7 +1,5 @@
 """Runs tasks in worker processes, one per device, so that a crash or a hang fails only one video."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import multiprocessing

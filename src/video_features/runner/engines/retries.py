@@ -8,8 +8,6 @@ After three failures in a row, a worker gets no new videos until the retries sho
 broken worker, which fails quickly, would take most of the videos.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field

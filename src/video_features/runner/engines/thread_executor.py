@@ -1,7 +1,5 @@
 """Runs tasks one after another in a background thread."""
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

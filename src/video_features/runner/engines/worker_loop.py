@@ -14,8 +14,6 @@ process exchange these messages, over a `Channel` or a queue:
                            PassAdvanced                              likewise
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -1,7 +1,5 @@
 """The base class of executors whose workers may fail. It runs the event loop and decides which tasks to retry."""
 
-from __future__ import annotations
-
 import logging
 import time
 from abc import ABC, abstractmethod

@@ -1,7 +1,5 @@
 """The checks that refuse a run before it extracts anything."""
 
-from __future__ import annotations
-
 import glob
 import os
 from collections.abc import Iterable, Sequence

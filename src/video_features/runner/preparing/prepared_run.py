@@ -1,7 +1,5 @@
 """Validates a request, and creates everything that its run needs."""
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Sequence

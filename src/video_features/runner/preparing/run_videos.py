@@ -1,7 +1,5 @@
 """Lists the videos of a run, and turns them into tasks with output names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial

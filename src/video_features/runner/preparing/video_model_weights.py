@@ -1,7 +1,5 @@
 """Finds out which weights a `VideoModel` loads, so that a run can compare them with those of the saved outputs."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 

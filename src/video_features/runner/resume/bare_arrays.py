@@ -1,7 +1,5 @@
 """Compares arrays without metadata, as the reference tool writes them, with what a run would write."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from dataclasses import fields, replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Finds out whether a stored output belongs to a run's video, and explains why it does not."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from enum import Enum, auto
 

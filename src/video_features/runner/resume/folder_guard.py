@@ -7,8 +7,6 @@ then                  take back the old outputs that match the run. From then on
 after each video      delete the old output that it has superseded
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The error for a run that would put a second kind of value into a model's folder, with the ways to continue."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence

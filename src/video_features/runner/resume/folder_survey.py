@@ -1,7 +1,5 @@
 """Finds the outputs in a model's folder that have other values than a run would give."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """`KnownVideos`: finds the saved outputs of a video by its path or content, even after it was renamed or copied."""
 
-from __future__ import annotations
-
 import logging
 import posixpath
 import re

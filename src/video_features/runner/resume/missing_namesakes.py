@@ -1,7 +1,5 @@
 """Finds the outputs of missing videos whose names `overwrite` gives to other videos. They are set aside and kept."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from ...media.identification.fingerprint import Content

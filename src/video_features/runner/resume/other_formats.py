@@ -1,7 +1,5 @@
 """Points to `convert` if a run recomputes outputs only because they are saved in another format."""
 
-from __future__ import annotations
-
 import logging
 from functools import cached_property
 

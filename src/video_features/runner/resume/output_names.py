@@ -1,7 +1,5 @@
 """`OutputNames`: chooses unique output names for videos whose file names may collide, as in a folder tree."""
 
-from __future__ import annotations
-
 import logging
 import os
 import posixpath

@@ -3,8 +3,6 @@
 Each action is one atomic write, made while the video is claimed, so a killed process leaves nothing to repair.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Lists the outputs that the runs in a folder have not produced, cheaply enough to be polled."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

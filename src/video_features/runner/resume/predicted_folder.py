@@ -1,7 +1,5 @@
 """`PredictedFolder`: simulates in memory how a run would change its output folder, for a dry run."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace

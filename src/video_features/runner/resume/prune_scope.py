@@ -1,7 +1,5 @@
 """`PruneScope`: checks that a recorded video is really gone from the input folders before its outputs are pruned."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -4,8 +4,6 @@ An output is removed if its video is gone and no existing file needs the output.
 the user has named or copied. In a copy of a project, the stale duplicates of the run's models and inputs go too.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterable, Sequence

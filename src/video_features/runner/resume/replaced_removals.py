@@ -1,7 +1,5 @@
 """What `prune` removes from the folders in which `overwrite` has set outputs aside."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 

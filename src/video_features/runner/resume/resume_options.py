@@ -1,7 +1,5 @@
 """Finds the options with which a run gives the values of saved outputs, and so resumes."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import fields
 from typing import Any, NamedTuple

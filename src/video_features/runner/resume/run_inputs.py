@@ -1,7 +1,5 @@
 """`RunInputs`: finds the videos of saved outputs, among a run's inputs or where the outputs have recorded them."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Compares the outputs of LeRobot episodes with their dataset, whose folder is a complete list of episodes."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -1,7 +1,5 @@
 """Decides which model a server's replies must name, so that an output folder keeps the texts of one model."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ...extraction import ExtractorCore

@@ -1,7 +1,5 @@
 """`SettingsCheck`: compares saved outputs with the model and settings of a run, and says how to resume."""
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from ...messages import Message, Setting, either

@@ -1,7 +1,5 @@
 """Repeats the warning about a speech encoder's short windows on a finished folder, where no video is sampled."""
 
-from __future__ import annotations
-
 import logging
 from fractions import Fraction
 

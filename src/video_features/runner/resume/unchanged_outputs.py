@@ -4,8 +4,6 @@ The output folder's catalog caches the metadata of saved outputs, so checking an
 per file. All other videos go through `WantedOutput`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ...inputs.row_columns import add_file_cells, list_changed_columns

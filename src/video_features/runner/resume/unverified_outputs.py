@@ -1,7 +1,5 @@
 """Warns when a run keeps outputs of the reference tool, v-iashin/video_features, that may have other settings."""
 
-from __future__ import annotations
-
 import logging
 
 from ...messages import Hint, Message, Setting, join_messages

@@ -36,8 +36,6 @@ again, and carries them out. These invariants hold:
 5. An unchanged video costs one `stat` per file (see `UnchangedOutputs`). Only other videos need a folder listing.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing

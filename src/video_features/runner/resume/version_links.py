@@ -3,8 +3,6 @@
 This carries out `assume_unchanged`. See `outputs.code_versions` for what is saved.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 Within a run, `engines/retries.py` moves videos away from a faulty worker. This module judges the run as a whole.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """`OutcomeLog`: a run's view of the run log. It appends new outcomes, and reads the outcomes of other runs."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from contextlib import closing

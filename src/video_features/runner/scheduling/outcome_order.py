@@ -1,7 +1,5 @@
 """`OutcomeOrder`: passes outcomes on in the order of their tasks, although later tasks may finish first."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from ...inputs.tasks import Task

@@ -4,8 +4,6 @@ A run is suspended between two outcomes. It stays so after `next(run)`, or if a 
 in the loop over the outcomes.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """`TaskClaims`: which tasks this run has claimed, and which it has set aside because other processes hold them."""
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """`WaitingCopies`: holds back the possible copies of a video in progress, so that they can reuse its outputs."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Iterable
 

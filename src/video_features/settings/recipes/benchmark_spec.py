@@ -1,7 +1,5 @@
 """The `files` section of a recipe: which files the benchmark's code loads, and which arrays they contain."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field

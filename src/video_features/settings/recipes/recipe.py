@@ -4,8 +4,6 @@ Built-in recipes are the YAML files in this folder. A plug-in adds one with an e
 `video_features.recipes`, which refers to the file NAME.yaml in its package.
 """
 
-from __future__ import annotations
-
 import importlib.metadata
 import importlib.util
 import logging

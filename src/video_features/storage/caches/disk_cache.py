@@ -1,7 +1,5 @@
 """A disk cache for results that would take seconds to recompute, typically because they need a heavy import."""
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import importlib.metadata

@@ -1,7 +1,5 @@
 """An SQLite cache of an output folder's search index, so that the next command need not compute it again."""
 
-from __future__ import annotations
-
 import logging
 import socket
 import sqlite3

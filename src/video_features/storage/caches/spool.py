@@ -1,7 +1,5 @@
 """A temporary file for data that only saves time, with a limit that follows the free disk space or memory."""
 
-from __future__ import annotations
-
 import logging
 import shutil
 import tempfile

@@ -8,8 +8,6 @@ file that fails its CRC check is ignored. A row's key must cover everything that
 lookup may miss, but never returns an outdated row.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import shutil

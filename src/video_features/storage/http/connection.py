@@ -1,7 +1,5 @@
 """Chooses the proxy and the trusted certificate authorities for HTTP(S) connections, as pip does."""
 
-from __future__ import annotations
-
 import logging
 import os
 import re

@@ -4,8 +4,6 @@ Mirrors set huge timeouts to mean "never". The library's HTTP client passes them
 milliseconds, so every request would fail with "OverflowError: timeout is too large".
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

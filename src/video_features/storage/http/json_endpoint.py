@@ -1,7 +1,5 @@
 """Exchanges JSON with exactly one server: no proxy is used, and no redirect is followed."""
 
-from __future__ import annotations
-
 import http.client
 import io
 import socket

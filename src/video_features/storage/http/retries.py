@@ -1,7 +1,5 @@
 """Retries transient failures of HTTP and Hugging Face Hub requests, honoring `Retry-After` and rate limits."""
 
-from __future__ import annotations
-
 import logging
 import math
 import random

@@ -12,8 +12,6 @@ was suspended for that long. Even then no file is corrupted, because all writes 
 exclusive creation and `unlink`.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -4,8 +4,6 @@ An OS lock outlives a crashed NFS client, and a suspended process keeps its lock
 once the lock's holder has shown no sign of life for too long.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

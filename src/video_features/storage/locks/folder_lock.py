@@ -8,8 +8,6 @@ ticket of a live process wins, with ties broken by name:
     .turn-hostB~77~e2…          12:06:10   does not get the lock
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import posixpath

@@ -4,8 +4,6 @@ filelock's `SoftFileLease` is not used: it needs `RENAME_EXCHANGE` and stable in
 mounts lack.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -1,7 +1,5 @@
 """Helpers for locations of videos and outputs, which are local paths or fsspec URLs."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

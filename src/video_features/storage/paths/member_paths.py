@@ -3,8 +3,6 @@
 A local archive that was split into numbered parts has the path of its first part: `videos.tar.gz.00/clips/a.mp4`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import stat

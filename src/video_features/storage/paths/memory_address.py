@@ -1,7 +1,5 @@
 """`MemoryAddress`: what metadata stores as the path of a video that was given in memory."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 UNHASHED_ADDRESS = "array"  # of a video whose digest was not computed

@@ -1,7 +1,5 @@
 """Writes a path on one line, and reads it back, for the formats that have no quotes: EDL and plain lists."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """Finds the actual spelling of paths on case-insensitive file systems, as on macOS, Windows and exFAT."""
 
-from __future__ import annotations
-
 import logging
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`CachedFolder`: the names and versions of the files in a single directory, which is listed at most once."""
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

@@ -4,8 +4,6 @@ It is only a cache, in the user's cache folder. Each row is tied to the size and
 index, so deleting or damaging the catalog never changes a result.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import weakref

@@ -5,8 +5,6 @@ sidecar, 1.9 kB ─┬─► kind       settings, weights, versions, names of fi
                  └─► details    the other values, as JSON
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Mapping

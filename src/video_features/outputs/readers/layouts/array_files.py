@@ -1,7 +1,5 @@
 """Reads array files, and assembles the arrays that a sidecar lists into `Features`."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable, Collection, Iterator

@@ -1,7 +1,5 @@
 """Reads outputs from sharded datasets, as written by `DatasetSink`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Finds the files of finished outputs in any format, for `OutputIndex`. No arrays are read."""
 
-from __future__ import annotations
-
 import posixpath
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

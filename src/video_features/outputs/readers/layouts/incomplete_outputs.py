@@ -1,7 +1,5 @@
 """Finds out why files in a folder belong to no finished output, and records the reasons in its `Omissions`."""
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence

@@ -1,7 +1,5 @@
 """Reads outputs without a sidecar, as written by the reference tool, v-iashin/video_features."""
 
-from __future__ import annotations
-
 import logging
 import posixpath
 from collections.abc import Collection, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Reads outputs that consist of one file per array and a JSON sidecar, as written by `FileSink`."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator, Sequence

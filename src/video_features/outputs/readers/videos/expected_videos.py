@@ -1,7 +1,5 @@
 """Lists the input videos of an output folder's logged runs, each with the outputs that were saved for it."""
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator

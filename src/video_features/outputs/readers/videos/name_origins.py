@@ -8,8 +8,6 @@ before/day1/a                  day1/a            the user, who has copied the ou
 Legacy metadata has no `default_name`. Then only the form of the name and the video's relative path give evidence.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import PureWindowsPath
 

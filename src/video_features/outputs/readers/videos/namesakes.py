@@ -6,8 +6,6 @@
 The search is not exhaustive, because that would slow down every call of `load_features`.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import posixpath

@@ -10,8 +10,6 @@ to the same video:
     clip/b       /old/b.mp4                           b             not grouped by a lookup of `a`
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

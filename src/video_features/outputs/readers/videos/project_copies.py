@@ -8,8 +8,6 @@ Without a video such as `a.mp4`, the outputs were moved without their videos, or
 that were moved between two folders of one project have such paths too, but left no original, and took no outputs along.
 """
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import Iterator, Sequence

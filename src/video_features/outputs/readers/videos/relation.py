@@ -9,8 +9,6 @@
 Only proof makes a video REPLACED or MISSING, so no output is removed or left out on a guess.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from enum import Enum, auto

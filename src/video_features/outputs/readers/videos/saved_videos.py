@@ -8,8 +8,6 @@
 Nothing is written here. `extract` records that a video has moved, and `prune` removes outputs.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import defaultdict

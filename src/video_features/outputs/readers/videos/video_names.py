@@ -18,8 +18,6 @@ other if the table, the other videos or the disk show that both exist. A member 
 that it would have after unpacking.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import posixpath

@@ -1,7 +1,5 @@
 """Connects to a Ray cluster, and sizes the workers for its nodes."""
 
-from __future__ import annotations
-
 import logging
 import os
 import signal

@@ -5,8 +5,6 @@ in bundles, and reassigns a lost worker's tasks. Only tasks and outcomes cross t
 computes and writes by itself.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import time

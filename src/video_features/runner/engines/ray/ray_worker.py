@@ -1,7 +1,5 @@
 """The Ray actor, which runs bundles of tasks and returns their outcomes."""
 
-from __future__ import annotations
-
 import logging
 import os
 import socket
