@@ -25,7 +25,6 @@ from support.media.encoded_videos import (
 )
 from support.media.media_files import gray_frames, tones, write_audio, write_video
 from support.models.identity_extractors import TENTH, extracted, extractor, frames, samples
-from support.platforms import is_older
 from video_features import Features, MediaError, SettingsError
 from video_features.extraction.extractor import run_extractors
 from video_features.media import iter_frames, open_source
@@ -181,12 +180,6 @@ def test_fixture_videos_have_the_intended_properties(video: Callable[[str], Path
         places = [k for k, packet in enumerate(packets) if packet.is_keyframe]
         assert len(places) >= 8
         assert any(packets[k + 1].pts < packets[k].pts for k in places[1:])  # the group is open
-    with av.open(str(video("decodable_leading.mp4"))) as container:
-        container.seek(2_000_000)
-        displayed = [frame.pts for frame in container.decode(video=0)]
-        container.seek(2_000_000)
-        if is_older("av", "19"):  # the x265 in later wheels ignores `radl`
-            assert displayed[0] < next(container.demux(video=0)).pts
     with open_source(video("turned.mp4")) as source:
         assert next(iter_frames(source)).rgb.shape == (64, 48, 3)
     with av.open(str(video("after_sound.mp4"))) as container:

@@ -12,7 +12,6 @@ import numpy.typing as npt
 import pytest
 
 from support.media.media_files import tones, write_audio
-from support.platforms import is_older
 from video_features import MediaError
 from video_features.media import iter_samples, open_source
 from video_features.media.audio.downmix import Downmixer
@@ -148,8 +147,6 @@ def test_wrong_headers_give_exactly_the_audio(tmp_path: Path, name: str) -> None
 def test_truncated_file_fails(tmp_path: Path, container: Any, size: int) -> None:
     whole = container(form(size, 16), stored(size, np.tile(WAVE, (2, 1))))
     message = r"truncated: it ends at 2\.\d\d s of the declared 4\.00 s"
-    if is_older("av", "18"):  # its decoder rejects the last, partial sample
-        message += r"|failed after 2\.\d\d s .* truncated"
     with pytest.raises(MediaError, match=message):
         read(tmp_path / "a.wav", whole[: len(whole) * 5 // 8 + 1])
 
