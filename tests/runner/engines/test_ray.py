@@ -438,8 +438,8 @@ def test_a_cluster_that_does_not_answer_is_not_replaced_silently(caplog: pytest.
         if address == "auto":
             raise ConnectionError("Failed to connect to Ray cluster at 127.0.0.1:1") from RuntimeError()
 
-    older = SimpleNamespace(exceptions=None, is_initialized=lambda: False, init=init)  # Ray before 2.52 has no tokens
-    assert connect_to_cluster(older, None)
+    fake_ray = SimpleNamespace(exceptions=ray.exceptions, is_initialized=lambda: False, init=init)
+    assert connect_to_cluster(fake_ray, None)
     assert "Failed to connect to Ray cluster at 127.0.0.1:1; starting one on this machine" in caplog.text
 
 
