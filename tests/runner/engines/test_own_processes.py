@@ -15,7 +15,7 @@ from support.media.media_files import write_video
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="other systems have no fork server")
 
 PREAMBLE = """
-import multiprocessing, os, signal, sys, time
+import multiprocessing, os, signal, sys, tempfile, time
 from concurrent.futures import ProcessPoolExecutor
 
 GAIN_AT_IMPORT = os.environ.get("GAIN", "0")
@@ -121,6 +121,8 @@ def test_workers_get_the_current_environment_and_folder() -> None:
         os.environ["GAIN"] = "2"
         os.mkdir("3")
         os.chdir("3")
+        os.environ["TMPDIR"] = os.getcwd()
+        assert extract("temporary", "os.path.basename(tempfile.gettempdir())") == 3
         assert extract("token", "'TOKEN' in os.environ") == 0
         assert extract("gain", "GAIN_AT_IMPORT") == 2
         assert extract("folder", "os.path.basename(os.getcwd())") == 3

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import tempfile
 import threading
 from multiprocessing import context, forkserver, popen_forkserver, spawn, util
 from multiprocessing.reduction import ForkingPickler
@@ -68,6 +69,7 @@ class _CurrentEnvironment:
 def _replace_environment(variables: dict[str, str]) -> None:
     os.environ.clear()
     os.environ.update(variables)
+    tempfile.tempdir = None  # importing PyTorch has cached the server's TMPDIR
 
 
 class _Popen(popen_forkserver.Popen):
