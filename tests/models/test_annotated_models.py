@@ -205,3 +205,18 @@ def test_pickling_leaves_annotations_deferred() -> None:
 def test_setting_with_an_undefined_type_is_refused() -> None:
     with pytest.raises(SettingsError, match="the type of the model's setting gain is not defined at run time"):
         run(define(UNDEFINED_NAMES.replace("gain: float", "gain: list[Tensor] | None")))
+
+
+def test_comment_in_an_imported_helper_needs_no_reload(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(Path.cwd())
+    monkeypatch.setattr(sys, "dont_write_bytecode", False)
+    helper = "class Counter:\n    def count(self): return 1\n"
+    Path("commented_helper.py").write_text(helper)
+    source = "import commented_helper" + PLAIN.replace("video.num_frames", "commented_helper.Counter().count()")
+    try:
+        model = define(source)
+        assert run(model) == "done"
+        Path("commented_helper.py").write_text("# A comment.\n" + helper.replace("(self)", "(self) -> int"))
+        assert run(model) == "skipped"
+    finally:
+        sys.modules.pop("commented_helper", None)

@@ -12,6 +12,8 @@ from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
+from .bare_code import to_bare_code
+
 log = logging.getLogger(__name__)
 
 BYTECODE_HEADER_BYTES = 16  # PEP 552
@@ -73,7 +75,9 @@ def _has_other_functions(namespace: ModuleType | type, current: CodeType) -> boo
 
 
 def _without_positions(constant: Any) -> Any:
-    """Return a comparable form of code or of one of its constants, without file names and line numbers."""
+    """Return a comparable form of code or of one of its constants, without positions and annotations."""
     if isinstance(constant, CodeType):
-        return constant.co_code, constant.co_names, [_without_positions(item) for item in constant.co_consts]
+        return _without_positions(tuple(to_bare_code(constant)))
+    if isinstance(constant, tuple):
+        return [_without_positions(item) for item in constant]
     return constant
