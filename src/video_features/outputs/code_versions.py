@@ -39,7 +39,7 @@ def get_code_settings(provenance: Provenance) -> dict[str, Any]:
     return settings
 
 
-def list_versions(provenance: Provenance) -> set[str]:
+def list_versions(provenance: Provenance, *, with_legacy: bool = False) -> set[str]:
     """Return the IDs of a model's code version: one for its digest, and one for each equivalent digest."""
     settings = get_code_settings(provenance)
     versions = {_hash_settings(settings)}
@@ -47,7 +47,10 @@ def list_versions(provenance: Provenance) -> set[str]:
     if code is None:
         return versions
     configuration = Configuration.parse(settings["configuration"], code.digest)
-    for digest in filter(None, [code.digest, code.digest_without_paths, *code.aliases]):
+    digests = [code.digest, code.digest_without_paths, *code.aliases]
+    if with_legacy:
+        digests += code.legacy_digests
+    for digest in filter(None, digests):
         equivalent = settings | {"configuration": str(configuration.with_code(digest))}
         versions.add(_hash_settings(equivalent))
         for _ in range(MAX_ALIAS_STEPS):
@@ -62,7 +65,7 @@ def _hash_settings(settings: Mapping[str, Any]) -> str:
 
 def is_same_code(stored: Provenance, current: Provenance) -> bool:
     """Return whether a stored output was computed by the run's code, or by a version that counts as the same code."""
-    return not list_versions(stored).isdisjoint(list_versions(current) | current.linked_versions)
+    return not list_versions(stored).isdisjoint(list_versions(current, with_legacy=True) | current.linked_versions)
 
 
 def signatures_agree(stored: Provenance, current: Provenance) -> bool:
@@ -173,7 +176,7 @@ class CodeVersions:
     def _find_links(self, provenance: Provenance) -> list[VersionLink]:
         """Return the links that lead to a model's version, directly or through other versions, oldest first."""
         candidates = [link for link in self.links if link.model == provenance.model_label]
-        versions = list_versions(provenance)
+        versions = list_versions(provenance, with_legacy=True)
         while True:
             links = [link for link in candidates if not versions.isdisjoint(link.versions)]
             reached = versions.union(*(link.versions for link in links))

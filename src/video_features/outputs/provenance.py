@@ -97,6 +97,8 @@ class CodeMetadata:
         part_hashes: See `hash_parts`. The parts are files or attributes. Empty if the signatures have the hashes.
         part_names: The names of those parts. They are not saved.
         aliases: The digests of equivalent versions, such as the model without `read_ahead`.
+        legacy_digests: The digests that older releases have computed for this version. They miss edits, so they are not
+            saved.
         weights_aliases: Maps the SHA-256 of a Python file in `weights` to its SHA-256 without `read_ahead`.
         checkpoints: A digest of the checkpoints of the extractors that the model holds.
         details: For a part such as a method, the digests of the variables and fields in it, by name. Not saved.
@@ -111,6 +113,7 @@ class CodeMetadata:
     part_hashes: str = ""
     part_names: tuple[str, ...] = field(default=(), compare=False, repr=False)
     aliases: list[str] = field(default_factory=list)
+    legacy_digests: tuple[str, ...] = field(default=(), compare=False, repr=False)
     weights_aliases: dict[str, str] = field(default_factory=dict)
     checkpoints: str = ""
     details: dict[str, dict[str, str]] = field(default_factory=dict, compare=False, repr=False)
