@@ -609,3 +609,47 @@ def test_module_that_has_moved_into_a_file_is_not_said_to_have_other_weights():
     Path("flat.py").write_text(FLAT)
     conflict = get_conflict("flat.py", runtime="torch")
     assert "cannot be compared" in conflict and "other weights" not in conflict and "manual_seed" not in conflict
+
+
+def define_toy_with_package(top, expression, monkeypatch):
+    """Import `toys`, whose `__init__.py` is empty, as a new Python would."""
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    monkeypatch.syspath_prepend(Path("code").absolute())
+    for name in ("toys", "toys.scores"):
+        monkeypatch.setitem(sys.modules, name, None)  # so that the module is removed after the test
+        del sys.modules[name]
+    return run_file(write_toy(expression, top=top))["Toy"]
+
+
+@pytest.fixture
+def package():
+    Path("code/toys").mkdir()
+    Path("code/toys/__init__.py").touch()
+    Path("code/toys/scores.py").write_text("def score(): return 1\n")
+
+
+@pytest.mark.usefixtures("package")
+@pytest.mark.parametrize(
+    ("top", "expression"),
+    [
+        ("import toys.scores", "toys.scores.score()"),
+        ("def score():\n    from toys import scores\n    return scores.score()", "score()"),
+    ],
+)
+def test_edit_of_a_submodule_counts_only_if_it_is_used(top, expression, monkeypatch):
+    assert run(define_toy_with_package(top, expression, monkeypatch)) == ["done"]
+    Path("code/toys/score.py").write_text("UNUSED = 1\n")
+    Path("code/toys/scores.py").write_text("def score() -> int: return 1  # one\n")
+    assert run(define_toy_with_package(top, expression, monkeypatch)) == ["skipped"]
+    Path("code/toys/scores.py").write_text("def score(): return 22\n")
+    assert "other code" in get_conflict(define_toy_with_package(top, expression, monkeypatch))
+
+
+@pytest.mark.usefixtures("package")
+def test_outputs_whose_digest_lacks_a_submodule_stay_done(monkeypatch):
+    toy = define_toy_with_package("import toys.scores", "toys.scores.score()", monkeypatch)
+    with monkeypatch.context() as legacy:
+        legacy.setattr("video_features.models.custom.object_digest.select_user_modules", lambda names: [])
+        assert run(toy) == ["done"]
+    assert run(toy, "ab") == ["skipped", "done"]
+    assert run(toy, "ab") == ["skipped", "skipped"]

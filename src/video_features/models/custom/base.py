@@ -31,6 +31,7 @@ class ModelIdentity:
         containers: The dictionaries, lists, closure cells and classes that were hashed. `noting_writes` watches them
             for changes during a forward pass. They are not sent to workers.
         digest_without_paths: The model's digest with file paths ignored, or "" if that makes no difference.
+        legacy_digest, legacy_digest_without_paths: Both digests in release 0.17, or "" if they have not changed.
         tensors: For a model given as a class, a digest of the tensors and floating-point arrays that it refers to.
         rehash: For a model given as a class, computes the digest of its current state. It is not sent to workers.
         aliases, aliases_without_paths, details, checkpoints, covers_weights: See `CodeMetadata`.
@@ -41,6 +42,8 @@ class ModelIdentity:
     signatures: dict[str, ModelSignature] = field(default_factory=dict)
     containers: list[Container] = field(default_factory=list)
     digest_without_paths: str = ""
+    legacy_digest: str = ""
+    legacy_digest_without_paths: str = ""
     tensors: str = ""
     rehash: Callable[[], str] | None = None
     aliases: list[str] = field(default_factory=list)

@@ -56,6 +56,7 @@ def track_model(extractor: ExtractorCore, feature: CustomFeature) -> ExtractorCo
         part_hashes="" if signatures_have_parts else hash_parts(identity.parts),
         part_names=tuple(identity.parts),
         aliases=sorted({*identity.aliases, *(() if must_compare_paths else identity.aliases_without_paths)}),
+        legacy_digests=(identity.legacy_digest, "" if must_compare_paths else identity.legacy_digest_without_paths),
         weights_aliases=_hash_declared_sources(feature),
         checkpoints=identity.checkpoints,
         details=identity.details,

@@ -11,7 +11,7 @@ import re
 import sys
 import traceback
 from abc import ABCMeta
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -173,6 +173,12 @@ def _run_file(path: Path, source: bytes) -> tuple[ModuleType, list[Path]]:
 
 def _list_user_folders() -> list[Path]:
     return [Path(folder).resolve() for folder in sys.path if not is_library_path(folder)]
+
+
+def select_user_modules(names: Iterable[str]) -> list[str]:
+    """Return the dotted names that belong to a user's module, in sorted order."""
+    folders = _list_user_folders()
+    return sorted(name for name in set(names) if _find_module(name, folders))
 
 
 class ModuleDigests(NamedTuple):

@@ -36,7 +36,7 @@ from .bare_code import to_bare_code
 from .base import CustomFeature, ModelIdentity
 from .equivalents import describe_array, extends_our_dataclass, to_meaning
 from .library_paths import is_library_path, is_our_path
-from .model_file import hash_module_files, module_uses_read_ahead
+from .model_file import hash_module_files, module_uses_read_ahead, select_user_modules
 from .path_rules import PathRule, create_class_rule, ignore_all_paths, without_origin
 from .run_state import Container, read_original_entries
 
@@ -90,6 +90,9 @@ def identify_model(model: object, parts: Mapping[str, object]) -> tuple[str, Mod
         ignores_read_ahead = hasher.has_unused_read_ahead()
         identity.aliases = sorted(hasher.hash_aliases(model, None) - {digest})
         identity.aliases_without_paths = sorted(hasher.hash_aliases(model, path_rule) - {digest_without_paths})
+        if hasher.has_seen_submodules:
+            identity.legacy_digest = hasher.hash_without_submodules(model, None)
+            identity.legacy_digest_without_paths = hasher.hash_without_submodules(model, path_rule)
         identity.details = hasher.restart(path_rule, ignores_read_ahead=ignores_read_ahead).hash_details(model, parts)
     return digest, replace(
         identity,
@@ -163,6 +166,8 @@ class _ObjectHasher:
         self._feature = feature
         self._ignores_read_ahead = ignores_read_ahead
         self._is_bare = is_bare
+        self._ignores_submodules = False
+        self.has_seen_submodules = False
         self._hash_module_files = cache(hash_module_files)
         self.containers: dict[int, Container] = {}  # the mutable containers that were read, by id
         # {id: (object, digest)}. Keeping each object alive prevents another object from getting the same id.
@@ -187,6 +192,12 @@ class _ObjectHasher:
         if ignores_read_ahead:
             hashers.append(self.restart(path_rule, ignores_read_ahead=True))
         return {hasher.hash_model(model) for hasher in hashers}
+
+    def hash_without_submodules(self, model: object, path_rule: PathRule | None) -> str:
+        """Return the digest that releases up to 0.17 have saved, which missed `b` after `import a.b`."""
+        hasher = self.restart(path_rule)
+        hasher._ignores_submodules = True
+        return hasher.hash_model(model)
 
     def rehash(self, model: object) -> str:
         """Return the digest that a model has now, or "" if a run has left something in it that cannot be hashed."""
@@ -363,11 +374,41 @@ class _ObjectHasher:
                 used.append(namespace.get(instruction.argval))
             elif instruction.opname == "IMPORT_NAME":
                 used.append(self._hash_files(instruction.argval))
+        if not self._ignores_submodules:
+            used += self._hash_submodules(code, namespace)
         return [code, function.__defaults__, function.__kwdefaults__, captured, used]
+
+    def _hash_submodules(self, code: CodeType, namespace: Mapping[str, object]) -> list[str]:
+        """Return the digests of the submodules that code uses, except those that their package imports itself."""
+        digests: set[str] = set()
+        for name in select_user_modules(_iter_module_attributes(code, namespace)):
+            package = name.rpartition(".")[0]
+            digests |= set(self._hash_files(name)) - set(self._hash_files(package))
+        self.has_seen_submodules |= bool(digests)
+        return sorted(digests)
 
     def _hash_files(self, module_name: str) -> list[str]:
         digests = self._hash_module_files(module_name)
         return digests.bare if self._is_bare else digests.exact
+
+
+def _iter_module_attributes(code: CodeType, namespace: Mapping[str, object]) -> Iterator[str]:
+    """Yield `a.b` and `a.b.c` for the expression `a.b.c` if `a` is a global module, and `a.b` for `from a import b`."""
+    expression = ""
+    imported = ""
+    for instruction in iter_instructions(code, annotations=False):
+        if instruction.opname in ("LOAD_GLOBAL", "LOAD_NAME"):
+            value = _resolve_if_importable(namespace.get(instruction.argval))
+            expression = value.__name__ if isinstance(value, ModuleType) else ""
+        elif instruction.opname == "LOAD_ATTR" and expression:
+            expression += f".{instruction.argval}"
+            yield expression
+        elif instruction.opname == "IMPORT_NAME":
+            imported = instruction.argval
+        elif instruction.opname == "IMPORT_FROM" and imported:
+            yield f"{imported}.{instruction.argval}"
+        elif instruction.opname != "EXTENDED_ARG":
+            expression = ""
 
 
 def _resolve_if_importable(value: object) -> object:
