@@ -77,7 +77,7 @@ def _is_importable(function: FunctionType) -> bool:
 
 def _run_lazy_imports(function: FunctionType) -> None:
     """Run the lazy imports that a function uses, as calling it would. Their placeholders cannot be pickled."""
-    instructions = list(iter_instructions(function.__code__, annotations=False))
+    instructions = list(iter_instructions(function.__code__))
     global_names = {item.argval for item in instructions if item.opname in ("LOAD_GLOBAL", "LOAD_NAME")}
     for name in global_names & function.__globals__.keys():
         function.__globals__[name] = resolve_lazy_import(function.__globals__[name])
