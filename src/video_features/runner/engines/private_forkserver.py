@@ -6,6 +6,7 @@ default. Their processes would inherit our preloaded modules and blocked signals
 
 import os
 import re
+import tempfile
 import threading
 from multiprocessing import context, forkserver, popen_forkserver, spawn, util
 from multiprocessing.reduction import ForkingPickler
@@ -66,6 +67,7 @@ class _CurrentEnvironment:
 def _replace_environment(variables: dict[str, str]) -> None:
     os.environ.clear()
     os.environ.update(variables)
+    tempfile.tempdir = None  # importing PyTorch has cached the server's TMPDIR
 
 
 class _Popen(popen_forkserver.Popen):
