@@ -523,6 +523,8 @@ def test_run_stops_if_it_cannot_list_its_outputs(format: str, ending: str, is_li
     write(v__a=1, v__sub__a=2)
     update("v/a.avi", "v/sub/a.avi")
     write(v__b=3)
+    for folder in Path("out").rglob("*/"):
+        os.utime(folder)  # otherwise, the run may use the listing that the first run has cached
     with pytest.MonkeyPatch.context() as patch:
         fail_to_read(patch, ending, number)
         with pytest.raises(OutputError, match=re.escape(os.strerror(number))):
