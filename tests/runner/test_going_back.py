@@ -12,13 +12,16 @@ import pytest
 from support.media.media_files import write_video
 from support.mocks.s3_server import s3
 from support.models import transparent_models
+from support.outputs.viewer_run import fetch, serving
 from support.running import check_line, extract_all
 from support.stress.changing_settings import RECIPE
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import convert, extract, iter_features, load_features, open_index, status
+from video_features import OutputError, convert, extract, iter_features, load_features, open_index, status
+from video_features.analysis.saved_model import restore_model_settings
 from video_features.outputs.readers.videos.expected_videos import list_run_groups
 from video_features.outputs.run_log import RunLog
 from video_features.runner.resume.pending import iter_unfinished
+from video_features.settings.reference_config import MODEL_DEFAULTS
 
 __all__ = ["s3"]
 
@@ -128,6 +131,50 @@ def test_output_of_a_missing_namesake_does_not_return_to_be_overwritten():
     assert np.array_equal(load_features("out/.replaced").embeddings, saved)
 
 
+def test_output_of_a_replaced_video_does_not_return_to_be_overwritten():
+    run(fps=2)
+    saved = np.array(load_features("out", video="c").embeddings)
+    Path("v/c.mp4").unlink()
+    run(fps=4, overwrite=True)
+    write_video(Path("v/c.mp4"), np.full((8, 4, 4, 3), 250, np.uint8), fps=Fraction(4))
+    assert run(fps=2, overwrite=True)["c"] == "done"
+    assert np.array_equal(load_features("out/.replaced").embeddings, saved)
+
+
+def save_reference_arrays(monkeypatch, names, **settings):
+    """Save arrays without metadata, as v-iashin/video_features does."""
+    monkeypatch.setitem(MODEL_DEFAULTS, "pixels", {})
+    run("native", **settings)
+    Path("out/pixels").mkdir(parents=True)
+    for name in names:
+        shutil.copy(f"native/pixels/{name}_pixels.npy", "out/pixels")
+
+
+def count_plain_rows():
+    return {path.name[0]: len(np.load(path)) for path in Path("out").rglob("*_pixels.npy")}
+
+
+def test_arrays_without_metadata_return_only_to_undo_their_overwrite(monkeypatch):
+    save_reference_arrays(monkeypatch, "abc", frame_step=2)
+    Path("v/c.mp4").unlink()
+    run(overwrite=True)
+    run()
+    assert count_plain_rows() == {"a": 4, "b": 4}
+    run(**FAILING)
+    run()
+    assert count_plain_rows() == {"a": 4, "b": 4}
+
+
+def test_returning_arrays_of_reencoded_videos_get_no_company(monkeypatch):
+    save_reference_arrays(monkeypatch, "ab", fps=2)
+    run(**FAILING)
+    assert run(videos=["v/a.mp4", "v/b.mp4"], fps=2) == {"a": "skipped", "b": "skipped"}
+    run(**FAILING)
+    with pytest.raises(OutputError, match="re-encoded"):
+        run(fps=2)
+    assert count_plain_rows() == {"a": 2, "b": 2}
+
+
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_what_0_17_has_set_aside_stays_usable(format):
     run(fps=2, format=format, recipe="mine.yaml")
@@ -180,6 +227,29 @@ def test_unfinished_videos_follow_their_project(how, move):
     assert [one.video.path for one in unfinished] == [str(Path(f"v/{name}.mp4").resolve()) for name in "bc"]
     run_one_video(fps=2)
     assert [(report.videos, report.left) for report in status("out")] == [(3, 2)]
+
+
+def test_viewer_shows_and_exports_the_new_paths(move):
+    Path("v/c.mp4").write_bytes(b"damaged")
+    run(fps=2)
+    move()
+    with serving(Path("out")) as address:
+        videos = fetch(address, "api/run")[1]["videos"]
+        spans = json.dumps([{"video": number, "start": 0, "end": 1} for number in range(2)]).encode()
+        exported = json.loads(fetch(address, "api/spans.json", spans)[1])
+        shown = [fetch(address, f"api/videos/{number}")[1] for number in range(len(videos))]
+    assert [video["name"] for video in videos] == ["a.mp4", "b.mp4", "c.mp4"]
+    assert [Path(row["path"]).resolve() for row in exported] == [Path(f"v/{name}.mp4").resolve() for name in "ab"]
+    assert "/old/" not in json.dumps([videos, shown])
+
+
+def test_checkpoint_follows_its_project(move):
+    Path("net.bin").write_bytes(b"weights")
+    run(fps=2, weights="net.bin")
+    move()
+    (output,) = [one for one in open_index("out").outputs if one.name == "a"]
+    assert Path(restore_model_settings(output.provenance, output)["weights"]).samefile("net.bin")
+    assert [(report.done, report.notes) for report in status("out")] == [(3, [])]
 
 
 def test_outputs_that_move_alone_keep_their_videos(tmp_path):

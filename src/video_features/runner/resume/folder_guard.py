@@ -164,8 +164,8 @@ class FolderGuard:
                 for output in replaced.outputs:  # a new output records where its video was before
                     if output.entry.names_video:
                         self._decider.set_aside.setdefault((name, output.name), output.entry)
-        is_taking_back = bool(self.list_returning())
-        if self._pending is None and not is_taking_back:
+        returning = [output for _, output in self.list_returning()]
+        if self._pending is None and not returning:
             return
         try:
             self.enter()
@@ -173,20 +173,27 @@ class FolderGuard:
             if self._pending is None and self._only_skips():
                 return
             raise
-        if is_taking_back:
+        if returning:
             self._take_back()
+        if not all(output.entry.names_video for output in returning):  # their videos may have been re-encoded
+            self.check()
 
     def _find_matching(self, extractor: ExtractorCore) -> dict[ReplacedOutputs, list[SavedOutput]]:
-        """Return the old outputs that have the run's values, the latest first."""
+        """Return the old outputs that have the run's values, the latest first.
+
+        Nothing shows the settings of arrays without metadata. They return only to undo the latest `overwrite`.
+        """
         matching = {}
-        for replaced in reversed(self._replaced[extractor.name]):
-            if not replaced.outputs:
-                continue
+        folders = [replaced for replaced in self._replaced[extractor.name] if replaced.outputs]
+        for replaced in reversed(folders):
             survey = FolderSurvey(self._decider, self._get_inputs() if self._run.overwrite else self._inputs)
-            outputs = survey.find_matching(self._create_model(extractor, replaced.outputs))
-            reencoded = {one.output for one in survey.find_reencoded(self._create_model(extractor, outputs))}
-            if reencoded and any(output.entry.names_video for output in self._list_model_folder(extractor)):
-                outputs = [output for output in outputs if output not in reencoded]
+            model = self._create_model(extractor, replaced.outputs)
+            outputs = survey.find_matching(model)
+            with_metadata = [output for output in outputs if output.entry.names_video]
+            if outputs != with_metadata:
+                is_old_command = replaced is folders[-1] and len(with_metadata) == len(model.with_metadata)
+                if not is_old_command or any(one.entry.names_video for one in self._list_model_folder(extractor)):
+                    outputs = with_metadata
             if outputs:
                 matching[replaced] = outputs
         return matching

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from ..._utils.logs import log_and_ignore
 from ...errors import VideoFeaturesError, pluralize
 from ...extraction import ExtractorCore
+from ...inputs.tasks import Task
 from ...messages import AnyHint, Hint, Message, Setting, either, to_message
 from ...outputs.comparison.comparer import Comparer, Conflict
 from ...outputs.comparison.differences import diff
@@ -22,6 +23,7 @@ from ...outputs.provenance import Provenance
 from ...outputs.readers.base import CatalogedFeatures, SavedOutput
 from ...outputs.readers.layouts.dataset_outputs import DatasetOutput
 from ...outputs.readers.layouts.reference_outputs import ReferenceOutput
+from ...outputs.readers.videos.relation import relate
 from ...outputs.set_aside import has_values
 from ...settings.reference_config import IGNORE_CLONE_HINT, MODEL_DEFAULTS
 from ..corrections import SharedSource
@@ -141,14 +143,19 @@ class FolderSurvey:
             if _is_proven_conflict(model.settings, output):
                 continue
             task = None if self._inputs is None else self._inputs.get_by_name(output.name)
-            if task is not None and _is_proven_conflict(strict, output):
-                continue
-            if task is None or not is_of_missing_namesake(output, task.source_metadata(None), task.fingerprint):
+            if task is None or not (_is_proven_conflict(strict, output) or self._is_of_other_video(output, task)):
                 candidates.append(output)
         if not self._run.overwrite:  # which recomputes all arrays without metadata
             candidates += model.reference_arrays
         differing = {one.output for one in self.find_differing([replace(model, listed=candidates)])}
         return [output for output in candidates if output not in differing]
+
+    def _is_of_other_video(self, output: SavedOutput, task: Task) -> bool:
+        """Return whether an old output has to leave its name to `task`. It may be all that is left of its video."""
+        source = task.source_metadata(None)
+        if self._run.overwrite and relate(output.metadata.source, source.path, task.fingerprint).may_have_changed:
+            return True
+        return is_of_missing_namesake(output, source, task.fingerprint)
 
     def find_reencoded(self, model: ModelFolder) -> list[DifferingOutput]:
         """Return the reference tool's arrays if it has re-encoded their videos, unless the user has accepted that."""
