@@ -5,6 +5,7 @@ import shutil
 from fractions import Fraction
 from pathlib import Path
 
+import fsspec
 import h5py
 import numpy as np
 import pytest
@@ -99,6 +100,21 @@ def test_old_command_undoes_a_failed_overwrite(format, caplog):
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
 def test_old_command_undoes_a_failed_overwrite_in_a_bucket(format, s3, tmp_path, caplog):
     check_failed_overwrite_is_undone(f"{s3}/{tmp_path.name}", format, caplog)
+
+
+@pytest.mark.slow
+def test_legacy_files_in_a_bucket_are_renamed_by_a_run_that_saves(s3, tmp_path):
+    url = f"{s3}/{tmp_path.name}"
+    run(url, fps=2)
+    Path("v/c.mp4").unlink()
+    run(url, fps=4, overwrite=True)
+    bucket = fsspec.filesystem("s3", use_listings_cache=False)
+    files = bucket.find(f"{url}/.replaced")
+    for file in files:
+        bucket.mv(file, file.removesuffix(".replaced"))
+    shutil.copy("v/a.mp4", "v/d.mp4")
+    run(url, fps=4)
+    assert files and bucket.find(f"{url}/.replaced") == files
 
 
 def test_dry_run_predicts_what_returns():

@@ -160,7 +160,8 @@ class FolderGuard:
         """Set the differing outputs aside, and take the matching ones back. Call this before the first decision."""
         for name, folders in self._replaced.items():
             for replaced in reversed(folders):
-                replaced.add_missing_suffixes()
+                if not is_remote(str(self._storage.root)):  # there, it costs a request, and waits for `finish`
+                    replaced.add_missing_suffixes()
                 for output in replaced.outputs:  # a new output records where its video was before
                     if output.entry.names_video:
                         self._decider.set_aside.setdefault((name, output.name), output.entry)
@@ -438,6 +439,8 @@ class FolderGuard:
 
     def finish(self) -> None:
         for replaced in self._iter_replaced():
+            if self._has_entered and is_remote(str(self._storage.root)):
+                replaced.add_missing_suffixes()
             replaced.finish(self._run.claim_seconds)
 
     def report_way_back(self) -> None:
