@@ -47,6 +47,15 @@ def test_omission_is_a_warning_or_an_error(
         list_names(strict=True)
 
 
+def test_omission_does_not_hide_a_failed_video(caplog: pytest.LogCaptureFixture) -> None:
+    Path("v/c.avi").write_text("no video")
+    extract_colour(fps=1)
+    Path("out/colour/b_colour.npy").unlink()
+    caplog.clear()
+    assert list_names() == ["a"]
+    assert_warnings(get_warnings(caplog), "lacks some of its arrays", "no features for 2 videos")
+
+
 def test_strict_listing_reports_an_unreadable_file_every_time(monkeypatch: pytest.MonkeyPatch) -> None:
     extract_colour(fps=1)
     Path("out/colour/b_colour.json").touch()  # so that it is not in the catalog
@@ -80,7 +89,8 @@ def test_work_in_progress_and_other_files_are_no_error(caplog: pytest.LogCapture
     Path("out/colour/b_colour.npy").unlink()  # as by `--prune`, which holds the claim
     with hold_claim(Path("out").absolute(), Path("out/colour/b_colour.json").absolute(), lease_seconds=60):
         assert list_names(strict=True) == ["a"]
-    assert get_warnings(caplog) == []
+    assert_warnings(get_warnings(caplog), "no features for 1 video")
+    caplog.clear()
     Path("out/colour/b_colour.json").unlink()  # the sidecar is written last
     assert list_names(strict=True) == ["a"]
     assert_warnings(get_warnings(caplog), "no JSON file describes the arrays of 1 output")

@@ -69,14 +69,20 @@ def open_index(folder: str | PathLike[str], *, strict: bool = False) -> OutputIn
     Raises:
         OutputError: The folder does not exist or cannot be read or, with `strict`, a part of it cannot.
     """
-    index = open_any_folder(folder, strict=strict)
-    index.warn_about_unfinished()
+    omissions = Omissions()
+    index = _open_and_report(folder, omissions, strict=strict)
+    num_reported = omissions.count_outputs()  # their videos count as unfinished too
+    if not num_reported or len(index.list_unfinished(index.features)) > num_reported:
+        index.warn_about_unfinished()
     return index
 
 
-def open_any_folder(folder: str | PathLike[str], *, strict: bool = False) -> OutputIndex:
+def open_any_folder(folder: str | PathLike[str]) -> OutputIndex:
     """Like `open_index`, for a command that accepts an empty folder, and reports unfinished videos by itself."""
-    omissions = Omissions()
+    return _open_and_report(folder, Omissions(), strict=False)
+
+
+def _open_and_report(folder: str | PathLike[str], omissions: Omissions, *, strict: bool) -> OutputIndex:
     index = _list_folder(folder, omissions)
     if strict:
         omissions.raise_if_incomplete()

@@ -32,6 +32,10 @@ class Omissions:
     damaged: list[str] = field(default_factory=list)
     errors: list[str] = field(default_factory=list)
 
+    def count_outputs(self) -> int:
+        """Return how many single outputs were left out."""
+        return len(self.broken_outputs) + len(self.without_sidecar) + len(self.damaged)
+
     def raise_if_incomplete(self) -> None:
         """Raise OutputError if anything is unreadable, damaged or a broken link."""
         problems = [*self.errors, *filter(None, [self._describe_damage(), self.describe_broken_links()])]
