@@ -7,6 +7,7 @@ Built-in recipes are the YAML files in this folder. A plug-in adds one with an e
 import importlib.metadata
 import importlib.util
 import logging
+import textwrap
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
@@ -36,7 +37,7 @@ log = logging.getLogger(__name__)
 ENTRY_POINT_GROUP = "video_features.recipes"
 BUILTIN_RECIPES_FOLDER = Path(__file__).parent
 PROSE_KEYS = ("about", "source", "paper", "compared", "differs")
-PRINTED_WIDTH = 60  # PyYAML breaks a line after the first word that exceeds this
+PRINTED_WIDTH = 80
 # {setting: the value that replaces its default "auto" in a recipe's files}. With "auto", the stride would follow each
 # video's frame rate, and a last clip would start off the grid.
 FIXED_GRID = {"frame_step": None, "tail": "drop"}
@@ -174,12 +175,16 @@ def describe_recipe(recipe: str) -> str:
     name = _read_recipe(path).name  # raises if the file is invalid
     document = yaml.compose(path.read_bytes())
     assert document is not None
+    lines = [f"# Files go to OUTPUT/{name}/.", "# To adapt it, save this as mine.yaml, and use `--recipe mine.yaml`."]
     for key, value in document.value:
         if key.value in PROSE_KEYS and value.value and isinstance(value, yaml.ScalarNode):
-            value.style = ">"  # folded, without quotes and escapes
-    text = yaml.serialize(document, width=PRINTED_WIDTH, allow_unicode=True)
-    header = f"# Files go to OUTPUT/{name}/.\n# To adapt it, save this as mine.yaml, and use `--recipe mine.yaml`."
-    return f"{header}\n{text.rstrip()}"
+            # PyYAML would break a line only after the word that exceeds the width.
+            prose = textwrap.wrap(value.value, PRINTED_WIDTH - 2, break_long_words=False, break_on_hyphens=False)
+            lines += [f"{key.value}: >-", *(f"  {line}" for line in prose)]
+        else:
+            entry = yaml.MappingNode(document.tag, [(key, value)], flow_style=False)
+            lines.append(yaml.serialize(entry, allow_unicode=True).rstrip())
+    return "\n".join(lines)
 
 
 def _read_recipe(path: Path) -> Recipe:
