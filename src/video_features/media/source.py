@@ -430,7 +430,7 @@ class ReadOptions:
         square_pixels: Resize frames to their display aspect ratio. "auto" leaves nearly square pixels alone.
         deinterlace: Deinterlace all frames or, with "auto", those that are flagged as interlaced.
         shorter_side: Resize a file's frames to this many pixels on the shorter side, as ffmpeg does.
-        through_jpeg: Resize as ffmpeg does when it writes JPEG files, which are always BT.601.
+        through_jpeg: Give frames the pixels of the JPEG files that ffmpeg writes, which are always BT.601.
         colours: Color matrix for the conversion to RGB: "bt601", or "tagged" for the matrix that the file declares.
         damaged: What to do with corrupt frames: "keep", "drop" or "fail".
         gpu: Index of the NVIDIA GPU that decodes the video where possible. By default, the CPU decodes.

@@ -29,7 +29,7 @@ class ModelFacts:
         bf16_models: The same for bf16.
         fast_settings: The setting values that `fast` applies. They must leave the results practically the same.
         decoded_side: The length in pixels to which FFmpeg resizes a frame's shorter side while decoding, if any.
-        through_jpeg: Whether FFmpeg resizes as the `ffmpeg` command does when it writes JPEG files.
+        through_jpeg: Whether frames are resized and compressed as when the `ffmpeg` command writes JPEG files.
     """
 
     is_built_in: bool = True
