@@ -27,8 +27,8 @@ SAME_INPUT_TOLERANCE = 0.01
 # I3D's flow is quantized to 8 bits, which amplifies rounding: a CPU is 0.006 away in fp32, and another device rounds
 # in its own way. TF32, which `fast` uses, adds 0.02.
 FLOW_TOLERANCE = 0.02
-# The reference re-encodes the video for S3D, which moves a clip's embedding by 0.06. Swapped channels, a missing
-# normalization or a squashed frame move the embeddings of other trained models by at least 0.17.
+# The reference re-encodes the video for S3D, which moves a clip's embedding by 0.06. Swapped channels move it by 0.33.
+# A missing normalization or a squashed frame moves the embeddings of other trained models by at least 0.17.
 S3D_TOLERANCE = 0.12
 # With synthetic weights, the reference's resampler moves VGGish's embeddings by 0.003. Resampling without a low-pass
 # filter moves them by 0.045, and a gain of 3 dB by 0.18.
