@@ -47,6 +47,17 @@ class Matcher(nn.Module):
         return self.gain * nn.functional.grid_sample(batch, grid, align_corners=True), None
 
 
+class Angle(nn.Module):
+    """Returns NaN for values above 1."""
+
+    def __init__(self, gain: float = 1) -> None:
+        super().__init__()
+        self.gain = gain
+
+    def forward(self, batch: Tensor) -> tuple[Tensor, None]:
+        return self.gain * batch.flatten(1).acos(), None
+
+
 def is_accepted(model: nn.Module, converted: nn.Module, batch: Array) -> bool:
     """Return whether OpenVINO runs `model`, if its conversion behaves like `converted`."""
     export = openvino_export.export_to_openvino
@@ -70,6 +81,13 @@ def test_rounding_passes_and_a_wrong_gain_fails(runtime: str, batch: Array) -> N
 @pytest.mark.slow
 def test_nan_on_a_blank_frame_fails(runtime: str) -> None:
     assert not is_accepted(Standardized(), Standardized(epsilon=0), BLACK)
+
+
+@pytest.mark.slow
+def test_wrong_gain_fails_if_the_model_cannot_take_noise(runtime: str) -> None:
+    gray = np.full_like(PHOTO, 0.5)
+    assert is_accepted(Angle(), Angle(), gray)
+    assert not is_accepted(Angle(), Angle(gain=1.05), gray)
 
 
 @pytest.mark.slow

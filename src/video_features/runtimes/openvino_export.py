@@ -300,14 +300,21 @@ def verify_export(
     mismatch = _find_mismatch(compiled, leaves, expected, tolerances)
     filled = [_fill_blank_planes(leaf) for leaf in leaves]
     if any(new is not old for new, old in zip(filled, leaves, strict=True)):
-        mismatch = _find_mismatch(compiled, filled, run_pytorch(filled), tolerances)
+        filled_outputs = run_pytorch(filled)
+        if _are_finite(filled_outputs):
+            mismatch = _find_mismatch(compiled, filled, filled_outputs, tolerances)
     if mismatch and amplifies_errors:
         textured = [_add_shared_texture(leaf) for leaf in filled]
         textured_outputs = run_pytorch(textured)
-        if all(np.isfinite(output).all() for output in textured_outputs):
+        if _are_finite(textured_outputs):
             mismatch = _find_mismatch(compiled, textured, textured_outputs, tolerances)
     if mismatch:
         raise RuntimeError(mismatch)
+
+
+def _are_finite(outputs: Sequence[Array]) -> bool:
+    """Noise may leave the range that a model accepts, and NaN would then hide every difference."""
+    return all(np.isfinite(output).all() for output in outputs)
 
 
 def _find_mismatch(
