@@ -108,9 +108,10 @@ def test_intact_file_has_no_losses(name, seed):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("suffix", [".ts", ".m2ts"])
-def test_flagged_discontinuity_is_no_loss(suffix):
+@pytest.mark.parametrize("flags", ["initial_discontinuity", "0"])
+def test_pause_between_joined_recordings_is_no_loss(suffix, flags):
     for index in range(2):
-        options = f"-mpegts_flags initial_discontinuity -output_ts_offset {4 * index}"
+        options = f"-mpegts_flags {flags} -output_ts_offset {4 * index}"
         ffmpeg(pattern(2), "-f lavfi -i sine=d=2", H264, options, f"{index}{suffix}")
     path = Path(f"joined{suffix}")
     path.write_bytes(Path(f"0{suffix}").read_bytes() + Path(f"1{suffix}").read_bytes())

@@ -56,6 +56,7 @@ ASF_PACKET_SIZE_OFFSET = 92  # in that object
 ASF_PACKET_START = 0x82  # announces two bytes for error correction, which practically all muxers write
 MXF_KEY_START = bytes.fromhex("060e2b34")
 TS_SYNC_BYTE = 0x47
+TS_PROGRAM_TABLE_PID = 0
 TS_PAYLOAD_FLAG, TS_ADAPTATION_FLAG, TS_DISCONTINUITY_FLAG = 0x10, 0x20, 0x80
 PACK_START_CODE, END_CODE = 0xBA, 0xB9  # of MPEG program streams
 # A Video CD's first pack has only a system header and padding, and 20 zeros follow each of its audio packs.
@@ -372,9 +373,11 @@ def _is_transport_stream_intact(file: IO[bytes], stream: Stream, before: PacketP
 def _are_ts_packets_intact(file: IO[bytes], count: int, packet_bytes: int, pid: int | None) -> bool:
     """Return whether the next packets all have a sync byte, and those of one stream (`pid`) are numbered in order.
 
-    The numbers may restart at a packet that has the discontinuity flag.
+    The numbers may restart at a packet that has the discontinuity flag. They may also restart at 0 if those of the
+    program table do, because another recording begins there.
     """
     counted = np.zeros((0, packet_bytes), np.uint8)
+    has_first_table = False
     while count > 0:
         data = file.read(min(count, BLOCK_BYTES // packet_bytes) * packet_bytes)
         rows = len(data) // packet_bytes
@@ -389,7 +392,9 @@ def _are_ts_packets_intact(file: IO[bytes], count: int, packet_bytes: int, pid: 
         is_counted = (pids == pid) & (has_payload | _has_discontinuity_flag(packets))
         counted = np.concatenate([counted[-1:], packets[is_counted]])
         is_next = np.diff(counted[:, 3]) & 0xF == 1
-        if not (is_next | _has_discontinuity_flag(counted[1:])).all():
+        has_first_table |= bool(((pids == TS_PROGRAM_TABLE_PID) & (packets[:, 3] & 0xF == 0)).any())
+        starts_recording = has_first_table & (counted[1:, 3] & 0xF == 0)
+        if not (is_next | starts_recording | _has_discontinuity_flag(counted[1:])).all():
             return False
     return True
 
