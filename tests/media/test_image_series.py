@@ -114,7 +114,8 @@ TIME_LAPSES = {
         *product(
             ["cam_%Y%m%d%H", "%y%m%d%H", "%Y-%m-%d_%H", "%y%m%d_%H", "%Y_%j_%H", "%Y%m%dT%H"], list(TIME_LAPSES)[:3]
         ),
-        *product(["%m%d%H", "%m%d_%H", "%m-%d_%H"], ["daylight", "whole days"]),
+        *product(["%m%d%H", "%m%d_%H", "%m-%d_%H", "%d%m%Y_%H", "cam_%b%d_%H"], ["daylight", "whole days"]),
+        ("cam_%d_%H", "daylight"),
         *product(["hour_%H", "%Hh"], ["a day with a break"]),
         *product(["%Y%m%d", "%Y-%m-%d", "%y%m%d", "%Y%j", "day%d"], ["weekdays"]),
     ],
@@ -152,6 +153,7 @@ def test_pattern_selects_a_series_in_each_folder(tmp_path: Path) -> None:
         ("{}-%d.png", (1, 2, 3), (1, 2)),
         ("{}-%d.png", (99, 100, 101), (1, 2)),
         ("{:02d}_%02d.png", (1, 2), (0, 1, 2)),
+        ("clip_{:02d}_%02d.png", (1, 2), tuple(range(24))),
         ("{:04d}_%04d.png", (7, 31), (0, 30, 60)),
         ("video{}_frame%d.png", (100, 101, 102), (1, 2)),
         ("{}-%02d.png", (101, 102), tuple(range(60))),

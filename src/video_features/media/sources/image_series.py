@@ -62,7 +62,16 @@ ENDS_WITH_TIME = re.compile(
     ) $""",
     re.VERBOSE | re.IGNORECASE,
 )
-ENDS_WITH_DAY = re.compile(rf"(?<!\d) ((\d\d)? {MONTH_AND_DAY} | (19|20)\d\d \D? [0-3]\d\d) \D $", re.VERBOSE)
+ENDS_WITH_DATE = re.compile(
+    rf"""(?<!\d) (
+        (\d\d)? {MONTH_AND_DAY}                  # 0501, 240501
+      | (19|20)\d\d \D? [0-3]\d\d                # 2024122
+      | [0-3]\d [0-3]\d (19|20)\d\d              # 01052024
+      | (?<![a-z]) (jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec) \D? [0-3]\d
+    ) \D $""",
+    re.VERBOSE | re.IGNORECASE,
+)
+ENDS_WITH_DAY = re.compile(r"(^|[-_ ])[0-3]\d\D$")  # without a label, unlike cam01_
 COMPACT_TIME = re.compile(r"[0-2]\d([0-5]\d){1,2}")  # 0930, 093059
 CAMERA_LABEL = re.compile(r"(?i)(?<![a-z])(c|ch|cam|camera|view)[-_]?$")
 
@@ -303,12 +312,14 @@ def _is_time(names: list[list[str]], major: int, minor: int) -> bool:
 
 def _is_day_and_hour(names: list[list[str]], position: int) -> bool:
     """Return whether the names are like `0501_06.jpg`. Hours cover a whole day, or start later than frame numbers."""
-    if not all(ENDS_WITH_DAY.search("".join(parts[:position])) for parts in names):
+    prefixes = {"".join(parts[:position]) for parts in names}
+    has_date = all(map(ENDS_WITH_DATE.search, prefixes))
+    if not has_date and not all(map(ENDS_WITH_DAY.search, prefixes)):
         return False
     hours = sorted({parts[position] for parts in names})
     if any(len(hour) != len("HH") or int(hour) > LAST_HOUR for hour in hours):
         return False
-    return int(hours[0]) > 1 or len(hours) == LAST_HOUR + 1
+    return int(hours[0]) > 1 or (has_date and len(hours) == LAST_HOUR + 1)
 
 
 def _is_in_match(pattern: re.Pattern[str], parts: list[str], position: int) -> bool:
