@@ -301,6 +301,18 @@ def test_a_short_hole_is_skipped_and_later_frames_keep_their_times(name):
     assert parse_total(warnings) == pytest.approx(len(list_missing(starts, 200)) / FPS)
 
 
+@pytest.mark.parametrize("name", ["a.mkv", "a.avi"])
+def test_as_stored_counts_only_the_frames_that_ffmpeg_finds(name):
+    path = write_plain(name, 200)
+    start, stop = (find_position(path, packet) - 8 for packet in (50, 60))
+    overwrite(path, start, bytes(stop - start))
+    with av.open(str(path)) as file:
+        found = sum(1 for _ in file.decode(video=0))
+    assert found <= 190
+    assert len(load("colour", frame_step=2, as_stored=True).extract(path)) == (found + 1) // 2
+    assert len(load("colour", frame_step=2).extract(path)) == 100
+
+
 def test_a_time_range_after_a_hole_in_an_avi_has_its_own_frames():
     path = write_plain("a.avi", 200)
     expected = load("colour").extract(path, start_seconds=4, end_seconds=5)

@@ -43,18 +43,21 @@ class VideoLosses:
         self._failed_from: Fraction | None = None  # how far decoding had come when the latest packet failed
         self._track: VideoTrackMetadata = weakref.proxy(track)  # a cycle would keep the decoder in memory
         self._error: Exception | None = None  # the first
+        self._repeats_frames = False  # whether samplers count the lost frames of a short hole
         self._unmeasured_at: Fraction | None = None  # when a packet failed, until a loss is found
         self._by_end_ticks: dict[int, LostRange] = {}  # the ranges that `_shorten` may change
 
     def apply_limits(self, error: Exception) -> None:
         self._error = self._error or error
+        self._repeats_frames = True
 
     def note_skipped_bytes(self, skipped: SkippedBytes) -> None:
         """Apply the limits unless a transport stream has only restarted its packet counters."""
         self.finder.note_skipped_bytes(skipped.before.ticks, skipped.after.ticks)
         seconds = (skipped.after.ticks - skipped.before.ticks) * self._track.time_base
         if self._track.container.format != "mpegts" or seconds * self._track.fps > PAUSE_RATIO:
-            self.apply_limits(ValueError(SKIPPED_BYTES))
+            self._error = self._error or ValueError(SKIPPED_BYTES)
+            self._repeats_frames |= not self._track.options.as_stored  # OpenCV continues with the next frame
 
     def note_failed_packet(self) -> None:
         self.finder.note_error()
@@ -113,7 +116,7 @@ class VideoLosses:
         if is_gap:
             error = decoding_error(track.container.location, start, self._error, until=end)
             track.raise_unless_salvaging(error)
-        if before is not None:
+        if before is not None and (is_gap or self._repeats_frames):
             before.loss = Loss(start, is_gap)
         self.total += end - start
         if track.end_seconds is not None:  # a time range may end before the video does
