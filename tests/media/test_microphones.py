@@ -15,7 +15,9 @@ from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.recordings import H264, RATE, find_pitch, picture, tone
 from support.warning_lists import assert_warnings
 from video_features import SegmentRow, cut, load, open_video
+from video_features.media import ReadOptions, open_source
 from video_features.media.audio.audio_track import AudioFileTrack
+from video_features.media.audio.merged_track import have_same_audio
 
 pytestmark = needs_ffmpeg
 
@@ -161,6 +163,30 @@ def test_brief_microphone_is_heard_in_the_same_mix(hertz: int, is_heard: bool, t
         samples = listen(path, start_seconds=start, end_seconds=start + 1)
         np.testing.assert_allclose(samples, whole[round(start * RATE) :][:RATE], atol=1e-6)
     assert (measure_amplitude(samples, hertz) > 0.05) == is_heard
+
+
+@pytest.mark.parametrize(("name", "codec"), [("a.mov", "pcm_s16le"), ("a.mkv", "flac")])
+def test_brief_mono_track_is_heard_in_the_same_mix(name: str, codec: str, tmp_path: Path) -> None:
+    path = write_long(tmp_path / name, burst(900), options=f"-map 1 -map 0 -c:a {codec}")
+    whole = listen(path)
+    np.testing.assert_allclose(whole, listen(path, audio_stream=0) + listen(path, audio_stream=1), atol=1e-5)
+    for start in (10, 40.6):
+        samples = listen(path, start_seconds=start, end_seconds=start + 1)
+        np.testing.assert_allclose(samples, whole[round(start * RATE) :][:RATE], atol=1e-6)
+    assert measure_amplitude(samples, 900) > 0.3
+
+
+def test_noise_of_an_unused_track_is_not_added(tmp_path: Path) -> None:
+    noise = f"-f lavfi -i anoisesrc=a=0.0005:r=8000:d={LONG_SECONDS + 2}"
+    path = write_long(tmp_path / "a.mov", noise, options="-map 0 -map 1 -c:a pcm_s16le")
+    np.testing.assert_array_equal(listen(path), listen(path, audio_stream=0))
+
+
+@pytest.mark.parametrize(("hertz", "is_same"), [(0, True), (900, False)])
+def test_quiet_track_differs_from_as_stored_only_if_it_is_heard(hertz: int, is_same: bool, tmp_path: Path) -> None:
+    with open_source(write_long(tmp_path / "a.mov", burst(hertz), options="-map 0 -map 1 -c:a pcm_s16le")) as source:
+        tracks: Any = [source.sound_track(ReadOptions(ignores_roles=as_stored)) for as_stored in (False, True)]
+        assert have_same_audio(*tracks) == is_same
 
 
 def test_brief_audio_wins_over_a_silent_track(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ import numpy as np
 
 from ..media import Frame, FrameTrack, MediaSource
 from ..media.audio.audio_track import AudioFileTrack
+from ..media.audio.merged_track import have_same_audio
 from ..media.containers.file_track import FileTrack
 from ..media.containers.stream_ids import list_moved_packets, reaches_any
 from ..media.encoding.audio_encoder import choose_audio_codec
@@ -70,8 +71,11 @@ class LegacyClipChecker:
         if isinstance(self.source, TiffStack) and self.source.is_hyperstack:
             return "time points of the stack"
         legacy_options = replace(self.settings.read_options, ignores_roles=True)
-        if self.audio is not None and self.source.sound_track(legacy_options) is not self.audio:
-            return "main audio"
+        if self.audio is not None:
+            legacy_audio = self.source.sound_track(legacy_options)
+            assert isinstance(legacy_audio, AudioFileTrack)
+            if not have_same_audio(legacy_audio, self.audio):
+                return "main audio"
         if not isinstance(self.video, VideoFileTrack):
             return None
         tags = read_spatial_tags(self.video, self.audio)

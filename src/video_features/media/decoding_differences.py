@@ -17,6 +17,7 @@ import numpy as np
 from ..errors import MediaError, NotApplicableError
 from .audio.audio_track import AudioFileTrack
 from .audio.downmix import Downmixer
+from .audio.merged_track import have_same_audio
 from .containers.container import Container, iter_packets
 from .containers.ffmpeg_calls import FFMPEG_ERRORS
 from .containers.file_track import AnyFileTrack, decode_track
@@ -178,8 +179,9 @@ def _audio_differs(source: MediaSource, first: ReadOptions, second: ReadOptions)
     if _has_audio(source, first) != _has_audio(source, second):  # it is declared late, or in another program
         return True
     track = source.sound_track(first)
-    assert isinstance(track, AudioFileTrack)
-    if track is not source.sound_track(second):  # another stream, or several
+    other = source.sound_track(second)
+    assert isinstance(track, AudioFileTrack) and isinstance(other, AudioFileTrack)
+    if not have_same_audio(track, other):  # another stream, or several
         return True
     if first.channels == second.channels:
         return False

@@ -426,6 +426,7 @@ class ReadOptions:
         ignores_roles: Choose the audio stream as the ffmpeg command does, and read every page of a microscope's stack,
             and every image of a folder, as the next frame. Unlike the other defaults, that of this field is a player's.
         merged_streams: The indices of the mono streams that an audio track has as further channels.
+        quiet_streams: Those of mono streams that seem silent. They are added to all channels wherever they are not.
         channels: How to mix the audio to mono.
         square_pixels: Resize frames to their display aspect ratio. "auto" leaves nearly square pixels alone.
         deinterlace: Deinterlace all frames or, with "auto", those that are flagged as interlaced.
@@ -447,6 +448,7 @@ class ReadOptions:
     one_view: bool = False
     ignores_roles: bool = False
     merged_streams: tuple[int, ...] = ()
+    quiet_streams: tuple[int, ...] = ()
     channels: str = "mean"
     square_pixels: bool | Literal["auto"] = False
     deinterlace: bool | Literal["auto"] = False

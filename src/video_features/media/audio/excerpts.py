@@ -40,10 +40,14 @@ class _ScannedTrack(AudioFileTrack):
         return self.container.end_seconds  # the stream's own end may take a pass over its index, for each excerpt
 
 
+def is_decoded_whole(container: Container) -> bool:
+    return container.end_seconds is None or container.end_seconds <= MAX_WHOLE_SECONDS
+
+
 def iter_excerpts(container: Container, streams: Sequence[AudioStream], undecided: set[int]) -> StreamChunks:
     """Yield chunks from all over the streams. The caller removes a stream's index from `undecided` to end it."""
     seconds = container.end_seconds
-    if seconds is None or seconds <= MAX_WHOLE_SECONDS:
+    if seconds is None or is_decoded_whole(container):
         yield from iter_all_chunks(container, streams, undecided)
         return
     with (

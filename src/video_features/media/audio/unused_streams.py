@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -25,37 +26,50 @@ JUDGED_CHUNKS = 4  # a second of a stream shows whether it is timecode
 TIMECODE_SYNC_WORD = re.compile(rb"LLS{24}LSS")
 MIN_TIMECODE_FPS = 12  # half of the lowest real rate, because the judged audio may begin with silence
 
-_verdicts = ScanCache[dict[bool, bool]](max_hours=1024)  # {whether all audio was read: whether the stream is used}
+
+class Content(Enum):
+    AUDIO = auto()  # also if the stream cannot be judged
+    SILENCE = auto()
+    TIMECODE = auto()
 
 
-def drop_unused_streams(container: Container, streams: Sequence[AudioStream], *, reads_all: bool) -> list[AudioStream]:
-    """Return the streams that are not silent, or that cannot be judged. Unless `reads_all`, excerpts decide."""
-    if container.is_live or any(stream.codec_context is None for stream in streams):
-        return list(streams)
+_verdicts = ScanCache[dict[bool, Content]](max_hours=1024)  # by whether all audio was read
+
+
+def judge_streams(container: Container, streams: Sequence[AudioStream], *, reads_all: bool) -> dict[int, Content]:
+    """Return {stream index: content}. Unless `reads_all`, excerpts decide."""
+    if container.is_live:
+        return {stream.index: Content.AUDIO for stream in streams}
     tracks = {stream.index: AudioFileTrack(container, stream) for stream in streams}
     verdicts = {index: _verdicts.get(track) or {} for index, track in tracks.items()}
     unknown = [index for index in tracks if reads_all not in verdicts[index]]
     if unknown:
         undecided = set(unknown)
         read_chunks = iter_all_chunks if reads_all else iter_excerpts
-        used = _find_used_streams(read_chunks(container, streams, undecided), undecided)
+        contents = _judge_chunks(read_chunks(container, streams, undecided), undecided)
         for index in unknown:
-            verdicts[index][reads_all] = index in used
+            verdicts[index][reads_all] = contents.get(index, Content.SILENCE)
             _verdicts.put(tracks[index], verdicts[index])
-    return [stream for stream in streams if verdicts[stream.index][reads_all]]
+    return {index: verdicts[index][reads_all] for index in tracks}
 
 
-def _find_used_streams(chunks: StreamChunks, undecided: set[int]) -> set[int]:
+def is_silent(chunk: AudioChunk) -> bool:
+    return all(np.ptp(channel) <= MAX_SILENT_SWING for channel in chunk.waveform.T)
+
+
+def _judge_chunks(chunks: StreamChunks, undecided: set[int]) -> dict[int, Content]:
+    """Return the content of the streams that are not silent."""
     audible: dict[int, list[AudioChunk]] = {}
     failed = set()
     for index, chunk in chunks:
         if chunk is None:  # the pass that uses the audio reports the error
             failed.add(index)
-        elif max(np.ptp(channel) for channel in chunk.waveform.T) > MAX_SILENT_SWING:
+        elif not is_silent(chunk):
             audible.setdefault(index, []).append(chunk)
             if len(audible[index]) == JUDGED_CHUNKS:
                 undecided.discard(index)
-    return failed | {index for index, judged in audible.items() if not _is_timecode(judged)}
+    contents = {index: Content.TIMECODE if _is_timecode(judged) else Content.AUDIO for index, judged in audible.items()}
+    return contents | dict.fromkeys(failed, Content.AUDIO)
 
 
 def _is_timecode(chunks: Sequence[AudioChunk]) -> bool:

@@ -448,7 +448,7 @@ def decode_tracks(
     reading: dict[Stream | None, AnyFileTrack] = {track.stream: track for track in active}
     ends: dict[Stream, int] = {}  # by stream, the end of its latest packet in ticks; `iter_packets` keeps it up to date
     detectors = {track: SkipDetector.create(container, track.stream) for track in active}
-    merging = {index: track for track in active for index in track.options.merged_streams}
+    merging = {index: one for one in active for index in one.options.merged_streams + one.options.quiet_streams}
     bytes_before = 0  # see `PacketPlace`
     read_error: Exception | None = None
 

@@ -36,7 +36,7 @@ from ..video.video_track import VideoFileTrack
 from .container import AvInput, Container
 from .file_track import AnyFileTrack, FileTrack, TrackSamples, decode_track, decode_tracks
 from .late_audio import open_with_late_audio
-from .stream_selection import select_audio_streams, select_video_stream
+from .stream_selection import find_quiet_microphones, select_audio_streams, select_video_stream
 
 if TYPE_CHECKING:
     from av.audio.stream import AudioStream
@@ -111,13 +111,15 @@ class MediaFile:
         if choice not in self._audio_streams:
             self._audio_streams[choice] = select_audio_streams(container, options)
         stream, *others = self._audio_streams[choice]
+        merged = tuple(other.index for other in others)
+        quiet = find_quiet_microphones(container, stream, options)
         # The other options concern frames.
-        decoding = ReadOptions(salvage=options.salvage, merged_streams=tuple(other.index for other in others))
+        decoding = ReadOptions(salvage=options.salvage, merged_streams=merged, quiet_streams=quiet)
         if options.ignores_roles and may_have_offsets(container, stream):  # the ffmpeg command appends their samples
             decoding = replace(decoding, ignores_roles=True)
         key = stream.index, decoding
         if key not in self._audio_tracks:
-            track_class = MergedAudioTrack if others else self.audio_track_class
+            track_class = MergedAudioTrack if merged or quiet else self.audio_track_class
             self._audio_tracks[key] = track_class(container, stream, decoding)
         return self._audio_tracks[key]
 

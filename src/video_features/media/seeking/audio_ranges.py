@@ -202,13 +202,13 @@ def _open_merged_pass(track: MergedAudioTrack, seconds: Fraction, stack: ExitSta
     first = next(chunks, None)
     if first is None:
         return None
-    skipped = round(first.seconds * track.rate) - min(origins)
-    return _AudioPass(first, chunks, Fraction(min(origins), track.rate), skipped)
+    origin = min(origins[: track.channels])  # the quiet streams come last
+    return _AudioPass(first, chunks, Fraction(origin, track.rate), round(first.seconds * track.rate) - origin)
 
 
 def _can_skip_packets(track: AudioFileTrack) -> bool:
     file_format = track.container.format
-    if track.options.merged_streams:  # the packets are skipped in one stream only
+    if isinstance(track, MergedAudioTrack):  # the packets are skipped in one stream only
         return False
     if file_format in FORMATS_WITHOUT_TIMESTAMPS and file_format not in RATE_MASKS:
         return False
