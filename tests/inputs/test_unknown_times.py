@@ -95,6 +95,7 @@ def test_other_numbers_are_no_times(text: str, expected: Range) -> None:
         "video,st,ed\na.mp4,0.4,1.2",
         "video,ed,rank,st\na.mp4,1.2,7,0.4",
         "video,a,b\na.mp4,0.4,1.2",
+        "video,t_a,t_b\na.mp4,0.4,1.2",
         "video,st,duration\na.mp4,0.4,0.8",
         "video,pos,duration_ms\na.mp4,0.4,800",
         "video,label_start,label_end\na.mp4,0.4,1.2",
@@ -106,6 +107,17 @@ def test_extract_and_cut_give_no_whole_video_for_a_row_with_times(text: str) -> 
     assert cut_ranges("ranges", column_map=with_times) == [read_range(column_map=with_times)] == [(0.4, 1.2)]
     assert cut_ranges("whole", column_map=without_times) == cut_ranges("precut", precut=True) == [(0, 2)]
     assert read_range(column_map=without_times) == read_range(precut=True) == (None, None)
+
+
+@pytest.mark.parametrize("header", ["ESV,EDV", "funny,scary", "bmi,duration", "bmi,duration_s"])
+def test_measurements_may_be_times_only_if_a_video_has_several(header: str) -> None:
+    """EchoNet's table has the heart's smallest and largest volume, once per video."""
+    shutil.copy("a.mp4", "b.mp4")
+    Path("table").write_text(f"video,{header}\na.mp4,14.88,69.21\nb.mp4,40.38,98.74")
+    assert (list_ranges(), cut_ranges("whole")) == (2 * [(None, None)], 2 * [(0, 2)])
+    Path("table").write_text(f"video,{header}\na.mp4,0.2,0.4\na.mp4,0.4,1.2")
+    with_times, _ = refuse_in_both()
+    assert [start for start, _ in list_ranges(column_map=with_times)] == [0.2, 0.4]
 
 
 def test_whole_numbers_may_be_times_if_a_video_has_several() -> None:

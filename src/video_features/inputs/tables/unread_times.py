@@ -6,11 +6,13 @@ a = 0.4, b = 1.2          may be a range, because the second number is greater
 a = 3.8, b = 0.6          no range
 aspect_ratio, resolution  no range, by the names
 season = 1, episode = 2   whole numbers: may be a range only if they differ between the rows of one video
+bmi = 21.5, duration = 4  the same for any numbers, if the names do not look like times
 start                     lacks its end, if it differs between the rows of one video
 """
 
 from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
+from string import digits
 from typing import Any
 
 from ...errors import SettingsError
@@ -19,6 +21,7 @@ from ...settings.column_map import ColumnMap, Meaning
 from .cells import cell_value, parse_time_pair, try_parse_time
 from .columns import (
     END_WORDS,
+    RANGE_WORDS,
     START_WORDS,
     UNNAMED_COLUMN,
     VAGUE_WORDS,
@@ -35,6 +38,7 @@ type Rows = Sequence[Mapping[str, Any]]
 WITHOUT_TIMES = {"start_seconds": "", "end_seconds": ""}
 LIKELY_START_WORDS = (START_WORDS - VAGUE_WORDS) | {"st", "beg", "bgn"}
 LIKELY_END_WORDS = (END_WORDS - VAGUE_WORDS) | {"ed", "et"}
+POSITION_WORDS = RANGE_WORDS | LIKELY_START_WORDS | LIKELY_END_WORDS | {"t", "pos", "position"}
 MEASURE_WORDS = {
     *("mos", "dmos", "mean", "avg", "std", "stdev", "stddev", "variance", "ratio", "resolution", "bitrate", "rate"),
     *("aesthetic", "motion", "flow", "sharpness", "blur", "brightness", "contrast", "similarity", "psnr", "ssim"),
@@ -88,7 +92,8 @@ def check_no_unread_times(
     has_only_integers = all(cell.isdigit() for cell in cells if cell)
     bounds = list(filter(_is_named_as_bound, columns))
     is_named_as_range = len(bounds) == 2 or any(map(may_hold_times, bounds))  # but not `start_year` alone
-    if is_named_as_range or not has_only_integers:
+    has_pairs = any(map(parse_time_pair, cells))
+    if is_named_as_range or has_pairs or (not has_only_integers and any(map(_looks_like_time_name, columns))):
         raise error
     return OneRangePerVideo(columns, error)
 
@@ -129,6 +134,13 @@ def _find_range(rows: Rows, names: Sequence[str], unknown: Collection[str]) -> d
         if _is_mostly_ascending(rows, first, second):
             return _build_entries(start=first, end=second)
     return {}
+
+
+def _looks_like_time_name(name: str) -> bool:
+    """Return whether a name suggests a point in time, as `pos` does, or nothing at all, as `a`, `t2` and `3` do."""
+    words = column_words(name)
+    is_symbol = all(len(word.rstrip(digits)) <= 1 for word in words) or UNNAMED_COLUMN.fullmatch(name) is not None
+    return is_symbol or (column_role(name) != "length" and not words.isdisjoint(POSITION_WORDS))
 
 
 def _has_unknown_name(name: str) -> bool:
