@@ -182,6 +182,33 @@ def test_cut_gives_no_whole_video_for_a_row_with_nested_times(text: str) -> None
     assert read_range() == (None, None)  # as for ActivityNet's published features
 
 
+@pytest.mark.parametrize(
+    ("cells", "ids"),
+    [
+        ([{"st": 0, "ed": 0.4}, {"st": 1.2, "ed": 2}], False),
+        ([{"start": 0, "end": 0.4}, {"start": 1.2, "end": 2}], False),
+        ([[{"st": 0, "ed": 0.4}], [{"st": 1.2, "ed": 2}]], True),
+        ([[[0, 0.4]], [[1.2, 2]]], True),
+    ],
+)
+def test_parts_of_a_video_with_nested_times_are_not_read_whole(cells: list[Any], ids: bool) -> None:
+    names = [{"id": "jump"}, {"id": "fall"}] if ids else [{}, {}]
+    rows = [{"video": "a.mp4", "bout": cell, **name} for cell, name in zip(cells, names, strict=True)]
+    Path("table").write_text(json.dumps(rows))
+    with pytest.raises(SettingsError) as error:
+        list_ranges()
+    with_times, without_times = list_suggested_maps(error)
+    assert list_ranges(column_map=with_times) == [(0, 0.4), (1.2, 2)]
+    assert list_ranges(column_map=without_times) == list_ranges(precut=True) == 2 * [(None, None)]
+
+
+def test_queries_with_nested_times_share_their_whole_video() -> None:
+    """QVHighlights has a row per query, and features per video."""
+    rows = [{"qid": start, "video": "a.mp4", "relevant_windows": [[start, 2]]} for start in (0, 1)]
+    Path("table").write_text(json.dumps(rows))
+    assert list_ranges() == 2 * [(None, None)]
+
+
 @pytest.mark.parametrize("header", ["st,ed", "a,b"])
 def test_text_cell_hides_no_times_from_cut(header: str) -> None:
     Path("table").write_text(f"video,{header}\na.mp4,0.4,1.2\na.mp4,1.2,unsure")

@@ -86,7 +86,13 @@ from .tables.precut import PrecutDetector, Verdict, may_be_precut
 from .tables.row_times import PRECUT_HINT, TIME_ROLES, RowTimeParser, find_missing_time
 from .tables.table_readers import read_text_rows, read_workbook_rows
 from .tables.table_summary import OUTPUT_NAMES, TableSummary, UsedColumns
-from .tables.unread_times import OneRangePerVideo, check_no_nested_times, check_no_unread_times, require_one_start
+from .tables.unread_times import (
+    OneRangePerVideo,
+    check_no_unread_times,
+    find_nested_times,
+    require_one_nested_cell,
+    require_one_start,
+)
 
 log = logging.getLogger(__name__)
 
@@ -626,6 +632,8 @@ class _ListReader:
                     columns = self._assign_columns([sampled.get_candidates(nested_column) for sampled in sample])
                     self._times.detect_decimal_commas(sample, columns)
                     self._add_to_summary(row, columns)
+                if nested_column and self._range_check is None:
+                    self._range_check = self._create_nested_check(nested_column, row, columns)
                 video = self._to_video(columns, row)
                 if self._range_check is not None:
                     self._range_check.check(video.path, row.cells, self._first_ranges)
@@ -642,13 +650,23 @@ class _ListReader:
     def _report_nested_ranges(self, column: str, row: TableRow) -> None:
         """Warn that whole videos are read, or raise SettingsError if the command needs the ranges."""
         self._reported_nested_columns.add(column)
+        if self._needs_times or self._refuses_nested_ranges:
+            raise self._explain_nested_ranges(column, row)
+        hint = suggest_ranges(column, row.cells[column], self.column_map)
+        self._warn(to_message(f"ignoring the time ranges nested in {column!r}", hints=[hint]))
+
+    def _create_nested_check(self, column: str, row: TableRow, columns: dict[str, str]) -> OneRangePerVideo | None:
+        if self._precut or self._uses_columns or not TIME_ROLES.isdisjoint(columns):
+            return None
+        error = self._explain_nested_ranges(column, row)
+        return require_one_nested_cell(column, row.cells[column], error, has_ids="id" in columns)
+
+    def _explain_nested_ranges(self, column: str, row: TableRow) -> SettingsError:
         hints = [suggest_ranges(column, row.cells[column], self.column_map)]
-        if self._refuses_nested_ranges:
+        if not self._needs_times:
             without_times = ColumnMap(tuple({**self.column_map, **dict.fromkeys(TIME_KEYS, "")}.items()))
             hints.append(Hint("for whole videos, give {column_map}", column_map=without_times))
-        if self._needs_times or self._refuses_nested_ranges:
-            raise SettingsError(f"the time ranges are nested in {column!r}", hints=hints)
-        self._warn(to_message(f"ignoring the time ranges nested in {column!r}", hints=hints))
+        return SettingsError(f"the time ranges are nested in {column!r}", hints=hints)
 
     def _add_to_summary(self, row: TableRow, columns: dict[str, str]) -> None:
         if list(row.cells) == ["path"]:  # a plain list
@@ -768,8 +786,12 @@ class _ListReader:
             unused = [name for name in rows[0] if name not in columns.values()]
             unused = [name for name in unused if name.casefold() not in self._named_columns]
             self._range_check = check_no_unread_times(rows, unused, unknown_columns, self.column_map)
-            if self._refuses_nested_ranges:
-                check_no_nested_times(rows, unused, self.column_map)
+            if nested := find_nested_times(rows, unused, self.column_map):
+                column, error = nested
+                if self._refuses_nested_ranges:
+                    raise error
+                if self._range_check is None:
+                    self._range_check = require_one_nested_cell(column, rows[0][column], error, has_ids="id" in columns)
         if "start" in columns and not self._precut:  # files that are already cut need no end
             hints = [PRECUT_HINT] if self._precut is None else []
             self._warn(

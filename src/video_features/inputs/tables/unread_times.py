@@ -98,13 +98,23 @@ def check_no_unread_times(
     return OneRangePerVideo(columns, error)
 
 
-def check_no_nested_times(rows: Rows, names: Sequence[str], column_map: ColumnMap) -> None:
-    """Raise SettingsError if the fields of objects in one of the columns `names` may be a time range."""
+def find_nested_times(rows: Rows, names: Sequence[str], column_map: ColumnMap) -> tuple[str, SettingsError] | None:
+    """Return the first of the columns `names` whose objects may hold a time range, and the error that says so."""
     for name in names:
         objects = [item for row in rows for item in list_ranges(row[name]) or [] if isinstance(item, dict)]
         fields = [field for field in objects[0] if isinstance(field, str)] if objects else []
         if times := _find_range(objects, fields, unknown=()):
-            raise explain_possible_range({"ranges": name, **times}, WITHOUT_TIMES, column_map)
+            return name, explain_possible_range({"ranges": name, **times}, WITHOUT_TIMES, column_map)
+    return None
+
+
+def require_one_nested_cell(column: str, cell: Any, error: SettingsError, *, has_ids: bool) -> OneRangePerVideo | None:
+    """Return the check for rows that may each be a part of a video: they have their own names, or a single object.
+
+    Otherwise a row lists the annotations of a whole video, as in ActivityNet, and its output is named after the video.
+    """
+    is_object = isinstance(cell, dict) or cell_value(cell).startswith("{")
+    return OneRangePerVideo([column], error) if has_ids or is_object else None
 
 
 def _find_range(rows: Rows, names: Sequence[str], unknown: Collection[str]) -> dict[str, str]:
