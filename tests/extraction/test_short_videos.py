@@ -14,7 +14,7 @@ from support.media.numbered_frames import numbered
 from support.models import transparent_models
 from support.running import extract_all, extract_as_planned, extract_refused
 from support.warning_lists import assert_warnings, get_warnings
-from video_features import MediaError, Video, load, load_features
+from video_features import MediaError, Video, load, load_features, stack_features
 from video_features.extraction import TimeSteps, WithHead
 from video_features.models import registry
 from video_features.runner.request import Request
@@ -78,6 +78,8 @@ def write_numbered(name: str, count: int) -> Path:
         ("looped_pairs", 3, {}, [1, 1002, 2000, 1], 2),
         ("looped_pairs", 1, {}, [0, 0, 0, 0], 4),
         ("looped", 4, {}, [0, 1, 2, 3], None),
+        ("looped", 3, {"first_clip": True}, [0, 1, 2, 0], 1),
+        ("looped_pairs", 3, {"first_clip": True}, [1, 1002, 2000, 1], 2),
     ],
 )
 def test_short_video_fills_one_clip(feature, count, settings, clip, padding) -> None:
@@ -99,7 +101,7 @@ def test_repeats_give_no_time_steps(monkeypatch: pytest.MonkeyPatch) -> None:
     assert features.end_seconds == pytest.approx([0.1, 0.2, 0.3])
 
 
-@pytest.mark.parametrize("settings", [{"tail": "drop"}, {"first_clip": True}])
+@pytest.mark.parametrize("settings", [{"tail": "drop"}, {"tail": "drop", "first_clip": True}])
 def test_short_video_can_still_be_refused(settings: dict[str, Any]) -> None:
     with pytest.raises(MediaError, match="too short for looped: 3 frames"):
         load("looped", device="cpu", **settings).extract(write_numbered("a.mkv", 3))
@@ -117,6 +119,8 @@ def test_short_video_can_still_be_refused(settings: dict[str, Any]) -> None:
         ("synchformer", {}, "pad"),
         ("i3d", {"recipe": "thumos14-i3d"}, "drop"),
         ("i3d", {"recipe": "fvd"}, "drop"),
+        ("videomae_v2", {"recipe": "fvd-videomae"}, "drop"),
+        ("i3d", {"first_clip": True, "streams": "rgb"}, "cycle"),
     ],
 )
 def test_fill_of_built_in_models(feature: str, settings: dict[str, Any], fill: str) -> None:
@@ -171,6 +175,15 @@ def test_filled_video_is_no_output_of_tail_drop(r21d: dict[str, Any]) -> None:
         extract_all(write_numbered(f"{name}.mkv", count), "r21d", name, **r21d)
     assert "tail" in extract_refused("short.mkv", "r21d", "short", tail="drop", **r21d)
     assert extract_all("full.mkv", "r21d", "full", tail="drop", **r21d)[0].status == "skipped"
+
+
+def test_first_clips_that_were_saved_with_tail_drop_are_continued(r21d: dict[str, Any]) -> None:
+    """0.17.0 recorded `tail="drop"` with `first_clip`. Without it, 7 frames would gain a second clip."""
+    videos = [write_numbered("long.mkv", 7), write_numbered("short.mkv", 3), write_numbered("new.mkv", 6)]
+    extract_all(videos[0], "r21d", first_clip=True, tail="drop", **r21d)
+    outcomes = extract_all(videos, "r21d", first_clip=True, **r21d)
+    assert [(one.status, len(one.features)) for one in outcomes] == [("skipped", 1), ("done", 1), ("done", 1)]
+    assert len(stack_features("out").embeddings) == 3
 
 
 @pytest.mark.parametrize("saved_by", ["tail=drop", "0.17.0"])

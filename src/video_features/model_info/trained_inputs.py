@@ -108,6 +108,8 @@ def may_have_dropped_tail(settings: Mapping[str, Any], num_clips: int, duration_
 
 def may_gain_final_clip(feature: str, settings: Mapping[str, Any], source_fps: float | None, seconds: float) -> bool:
     """Return whether `tail="auto"` and `tail="drop"` may differ for a video or segment of this duration."""
+    if settings.get("first_clip"):
+        return False
     size, step = settings.get("stack_size"), settings.get("step_size")
     if not (size and step and source_fps):
         return True

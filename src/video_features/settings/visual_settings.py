@@ -513,8 +513,7 @@ class ClipSettings(VisualSettings, OutputSettings):
         has_default_rate = self.extraction_fps == self.__dataclass_fields__["extraction_fps"].default
         if is_set(self, "extraction_total") and has_default_rate:
             object.__setattr__(self, "extraction_fps", None)  # the total replaces the family's default rate
-        is_single_length = is_set(self, "extraction_total") or is_set(self, "first_clip")
-        if is_single_length and get_shared(self, "tail") == AUTO:  # the user has chosen the frames of every video
+        if is_set(self, "extraction_total") and get_shared(self, "tail") == AUTO:  # every video has that many frames
             object.__setattr__(self, "tail", "drop")
         super().__post_init__()
 

@@ -4,6 +4,7 @@ videomae_v2:
   model_name: vit_giant_patch14_224_ssv2
   stack_size: 16
   first_clip: true
+  tail: drop
   frame_step: null  # every frame
   mean: 0
   std: 1

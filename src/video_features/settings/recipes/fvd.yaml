@@ -6,6 +6,7 @@ i3d:
   logits: true
   stack_size: 16
   first_clip: true
+  tail: drop
   resize: 224x224
   preprocessing: torch
   frame_step: null  # every frame
