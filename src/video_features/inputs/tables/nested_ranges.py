@@ -201,7 +201,7 @@ def find_nested_column(row: Mapping[str, Any]) -> str | None:
 
 def suggest_ranges(column: str, cell: Any, column_map: ColumnMap) -> Hint:
     """Return how to read the ranges that `find_nested_column` has found."""
-    first = next(iter(parse_list(cell) or []), None)
+    first = next(iter(list_ranges(cell) or []), None)
     if isinstance(first, dict):
         is_readable = any(_has_time(name, value) for name, value in _read_fields(first).items())
     else:
