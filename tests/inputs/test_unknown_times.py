@@ -95,6 +95,7 @@ def test_other_numbers_are_no_times(text: str, expected: Range) -> None:
         "video,st,ed\na.mp4,0.4,1.2",
         "video,ed,rank,st\na.mp4,1.2,7,0.4",
         "video,a,b\na.mp4,0.4,1.2",
+        "video,t_a,t_b\na.mp4,0.4,1.2",
         "video,st,duration\na.mp4,0.4,0.8",
         "video,pos,duration_ms\na.mp4,0.4,800",
         "video,label_start,label_end\na.mp4,0.4,1.2",
@@ -106,6 +107,17 @@ def test_extract_and_cut_give_no_whole_video_for_a_row_with_times(text: str) -> 
     assert cut_ranges("ranges", column_map=with_times) == [read_range(column_map=with_times)] == [(0.4, 1.2)]
     assert cut_ranges("whole", column_map=without_times) == cut_ranges("precut", precut=True) == [(0, 2)]
     assert read_range(column_map=without_times) == read_range(precut=True) == (None, None)
+
+
+@pytest.mark.parametrize("header", ["ESV,EDV", "funny,scary", "bmi,duration", "bmi,duration_s"])
+def test_measurements_may_be_times_only_if_a_video_has_several(header: str) -> None:
+    """EchoNet's table has the heart's smallest and largest volume, once per video."""
+    shutil.copy("a.mp4", "b.mp4")
+    Path("table").write_text(f"video,{header}\na.mp4,14.88,69.21\nb.mp4,40.38,98.74")
+    assert (list_ranges(), cut_ranges("whole")) == (2 * [(None, None)], 2 * [(0, 2)])
+    Path("table").write_text(f"video,{header}\na.mp4,0.2,0.4\na.mp4,0.4,1.2")
+    with_times, _ = refuse_in_both()
+    assert [start for start, _ in list_ranges(column_map=with_times)] == [0.2, 0.4]
 
 
 def test_whole_numbers_may_be_times_if_a_video_has_several() -> None:
@@ -168,6 +180,33 @@ def test_cut_gives_no_whole_video_for_a_row_with_nested_times(text: str) -> None
     assert cut_ranges("ranges", column_map=with_times) == [(0.4, 1.2)]
     assert cut_ranges("whole", column_map=without_times) == cut_ranges("precut", precut=True) == [(0, 2)]
     assert read_range() == (None, None)  # as for ActivityNet's published features
+
+
+@pytest.mark.parametrize(
+    ("cells", "ids"),
+    [
+        ([{"st": 0, "ed": 0.4}, {"st": 1.2, "ed": 2}], False),
+        ([{"start": 0, "end": 0.4}, {"start": 1.2, "end": 2}], False),
+        ([[{"st": 0, "ed": 0.4}], [{"st": 1.2, "ed": 2}]], True),
+        ([[[0, 0.4]], [[1.2, 2]]], True),
+    ],
+)
+def test_parts_of_a_video_with_nested_times_are_not_read_whole(cells: list[Any], ids: bool) -> None:
+    names = [{"id": "jump"}, {"id": "fall"}] if ids else [{}, {}]
+    rows = [{"video": "a.mp4", "bout": cell, **name} for cell, name in zip(cells, names, strict=True)]
+    Path("table").write_text(json.dumps(rows))
+    with pytest.raises(SettingsError) as error:
+        list_ranges()
+    with_times, without_times = list_suggested_maps(error)
+    assert list_ranges(column_map=with_times) == [(0, 0.4), (1.2, 2)]
+    assert list_ranges(column_map=without_times) == list_ranges(precut=True) == 2 * [(None, None)]
+
+
+def test_queries_with_nested_times_share_their_whole_video() -> None:
+    """QVHighlights has a row per query, and features per video."""
+    rows = [{"qid": start, "video": "a.mp4", "relevant_windows": [[start, 2]]} for start in (0, 1)]
+    Path("table").write_text(json.dumps(rows))
+    assert list_ranges() == 2 * [(None, None)]
 
 
 @pytest.mark.parametrize("header", ["st,ed", "a,b"])
