@@ -27,7 +27,7 @@ def iter_method_code(cls: type) -> Iterator[CodeType]:
                 member = member.func
             elif isinstance(member, classmethod | staticmethod):
                 member = member.__func__
-            if inspect.isfunction(member):
+            if inspect.isfunction(member) and member.__code__.co_name != ANNOTATE_FUNCTION:
                 yield getattr(inspect.unwrap(member), "__code__", member.__code__)
 
 
