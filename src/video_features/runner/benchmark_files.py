@@ -98,9 +98,14 @@ def _warn_about_varying_stride(recipe: Recipe, extractors: Sequence[ExtractorCor
         shared = extractor.settings.shared
         has_rows = extractor.feature in list_features_with_rows(recipe.files) and not (shared.every or shared.segments)
         if has_rows and getattr(extractor.settings, "frame_step", None) == AUTO_STEP:
-            cause = "recipe {}: its files have no times, and with {frame_step}, their stride depends on the frame rate"
-            hint = Hint("for one stride, use {frame_step} or {extraction_fps}", frame_step=1)
-            log.warning(Message(cause, recipe.name, frame_step=AUTO_STEP, hints=[hint]))
+            log.warning(
+                Message(
+                    "recipe {}: its files have no times, and with {frame_step}, their stride depends on the frame rate",
+                    recipe.name,
+                    frame_step=AUTO_STEP,
+                    hints=[Hint("for one stride, use {frame_step} or {extraction_fps}", frame_step=1)],
+                )
+            )
 
 
 def _warn_if_output_is_ignored(recipe: Recipe, run: RunSettings) -> None:

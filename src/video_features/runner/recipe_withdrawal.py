@@ -89,12 +89,18 @@ def _withdraw_and_report(folder: RecipeFolder, name: str, names: NamesByModel, o
         layouts = _guess_layouts(own_recipe or find_recipe(name))
     rerun = Hint("extract with its {recipe} to update them")
     if not layouts and any(map(folder.storage.has_entry, filter(None, folder.index))):
-        cause = "{}: an older release has written these files, so they may keep the values of replaced outputs"
-        log.warning(Message(cause, folder.path, hints=[rerun]))
+        message = Message(
+            "{}: an older release has written these files, so they may keep the values of replaced outputs",
+            folder.path,
+            hints=[rerun],
+        )
+        log.warning(message)
     num_files = _withdraw(folder, layouts, names)
     if num_files and own_recipe is None:
-        cause = "{}: removed the values of replaced or pruned outputs from {}"
-        log.warning(Message(cause, folder.path, pluralize(num_files, "file"), hints=[rerun]))
+        count = pluralize(num_files, "file")
+        log.warning(
+            Message("{}: removed the values of replaced or pruned outputs from {}", folder.path, count, hints=[rerun])
+        )
 
 
 def _withdraw(folder: RecipeFolder, layouts: Iterable[FileLayout], names: NamesByModel) -> int:
