@@ -131,8 +131,8 @@ FAULTS = [
     Fault(
         "colors are converted with the wrong matrix",
         "media/rendering/frame_converter.py",
-        "reformatter, Colorspace.ITU601,",
-        "reformatter, Colorspace.ITU709,",
+        "src_colorspace=Colorspace.ITU601, dst_colorspace=Colorspace.ITU601",
+        "src_colorspace=Colorspace.ITU709, dst_colorspace=Colorspace.ITU709",
         "media/test_video.py",
     ),
     Fault(
@@ -502,8 +502,8 @@ FAULTS = [
     Fault(
         "failed videos are not retried",
         "outputs/run_log.py",
-        'if outcome.status == "failed"]',
-        'if outcome.status == "done"]',
+        'if outcome.status == "failed":',
+        'if outcome.status == "done":',
         "runner/test_runs.py",
     ),
     Fault(

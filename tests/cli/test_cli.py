@@ -226,7 +226,7 @@ def test_dry_run_prints_shapes_and_writes_nothing(video: Path, tmp_path: Path, b
 
 def test_feature_prefix_is_accepted_for_a_single_feature(bikes: Path) -> None:
     result = invoke("extract", "r21d", bikes, "--r21d.stack-size", 10, "--dry-run")
-    assert "  r21d: 150 frames → 9 time steps, (9, 512)" in result.stdout  # at 15 fps; the step_size stays 16
+    assert "  r21d: 150 frames → 15 time steps, (15, 512)" in result.stdout  # at 15 fps, without gaps
 
 
 def test_the_reference_command_line_has_a_dry_run_too(bikes: Path, capsys: pytest.CaptureFixture[str]) -> None:

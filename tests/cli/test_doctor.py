@@ -57,7 +57,7 @@ def test_missing_extras_and_broken_parts_are_reported(monkeypatch):
 
 
 def test_core_libraries_are_judged(monkeypatch, replace_versions):
-    replace_versions({"av": "15.1.0", "torchvision": "0.24.0a0+nv"})
+    replace_versions({"av": "15.1.0", "torchvision": "0.26.0a0+nv"})
     monkeypatch.setitem(sys.modules, "budoux", None)
     output = doctor().output
     assert re.findall(r"(\S+ \S+) is installed, but", output) == ["av 15.1.0"]

@@ -583,7 +583,7 @@ def test_float16_halves_the_files(run: Callable[..., Outcome], on_extraction: st
 def test_truncated_video_leaves_no_files(
     run: Callable[..., Outcome], tmp_path: Path, video: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write_video(video, moving_pattern(60, 64, 96), codec="ffv1", pix_fmt="bgr0")
+    write_video(video, moving_pattern(300, 64, 96), codec="ffv1", pix_fmt="bgr0")
     content = video.read_bytes()
     seen: list[set[str]] = []
     append = NpyFileBuffer.append

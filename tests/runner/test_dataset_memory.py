@@ -226,25 +226,22 @@ def test_video_that_waits_for_its_batch_holds_no_decoder(settings, name, codec, 
 
 def test_time_limit_of_the_next_video_starts_after_a_wait(tmp_path, monkeypatch):
     """`ReadWaiting(None)` restarts the limit."""
-    is_waiting, messages, create = threading.Event(), [], Arrays().create
+    events, create = [], Arrays().create
     send, wait_for_room = ThreadExecutor._send, Backlog.wait_for_room
-    monkeypatch.setattr(ThreadExecutor, "_send", lambda self, message: messages.append(message) or send(self, message))
 
-    def release_model_between_videos(backlog, *arguments, **keywords):
-        if backlog.is_full():
-            is_waiting.set()
+    def record_wait(backlog, *arguments, **keywords):
         wait_for_room(backlog, *arguments, **keywords)
+        if "on_wait" in keywords:  # between two videos
+            events.append("waited")
 
-    monkeypatch.setattr(Backlog, "wait_for_room", release_model_between_videos)
-    register(
-        "frames",
-        monkeypatch,
-        of_frame=create,
-        of_audio=None,
-        before=lambda batch: is_waiting.wait(60) or is_waiting.set(),
-    )
-    run("frames", "colour", list_clips(tmp_path, 16), "cpu")
-    assert worker_loop.ReadWaiting(None) in messages
+    monkeypatch.setattr(ThreadExecutor, "_send", lambda self, message: events.append(message) or send(self, message))
+    monkeypatch.setattr(Backlog, "is_full", lambda _: True)
+    monkeypatch.setattr(Backlog, "wait_for_room", record_wait)
+    register("frames", monkeypatch, of_frame=create, of_audio=None)
+    run("frames", "colour", list_clips(tmp_path, 3), "cpu")
+    restart = worker_loop.ReadWaiting(None)
+    order = [event for event in events if event in ("waited", restart)]
+    assert order[:6] == ["waited", restart] * 3
 
 
 def test_item_without_a_size_fails_instead_of_hanging(monkeypatch):

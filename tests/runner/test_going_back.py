@@ -2,8 +2,10 @@
 
 import json
 import shutil
+from contextlib import suppress
 from fractions import Fraction
 from pathlib import Path
+from unittest.mock import patch
 
 import fsspec
 import h5py
@@ -19,6 +21,7 @@ from support.stress.changing_settings import RECIPE
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import OutputError, convert, extract, iter_features, load_features, open_index, status
 from video_features.analysis.saved_model import restore_model_settings
+from video_features.outputs.file_sink import FileSink
 from video_features.outputs.readers.videos.expected_videos import list_run_groups
 from video_features.outputs.run_log import RunLog
 from video_features.runner.resume.pending import iter_unfinished
@@ -56,8 +59,17 @@ def run(output="out", videos="v", **settings):
 
 
 def run_one_video(**settings):
-    for _ in extract("v", "pixels", output="out", runtime="torch", **settings):
-        break
+    """Stop a run after video a. It computes ahead, so the other videos must not reach the disk."""
+    write = FileSink.write
+
+    def write_only_a(sink, name, *arguments):
+        if name != "a":
+            raise KeyboardInterrupt
+        return write(sink, name, *arguments)
+
+    with patch.object(FileSink, "write", write_only_a), suppress(KeyboardInterrupt):
+        for _ in extract("v", "pixels", output="out", runtime="torch", **settings):
+            break
 
 
 def count_rows(folder="out"):

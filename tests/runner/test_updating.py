@@ -1144,8 +1144,6 @@ def test_overwrite_removes_only_the_output_that_a_run_named(copies: str, id: str
     extract_colour(frame_step=2, overwrite=True)
     (kept,) = Path("out/.replaced").glob("*/colour")
     left = {path.relative_to(kept).with_suffix("").as_posix() for path in kept.rglob("*_colour.npy.replaced")}
-    if is_legacy:  # nothing proves that a run has chosen this name
-        left.remove("s1.cam2_colour.npy")
     assert left == {f"{name}_colour.npy" for name in (id, f"{copies}/{id}", f"{copies}/s1.cam2")}
     assert len(load_features("out", video="v/walk.avi")) == 1
 
