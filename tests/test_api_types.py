@@ -1,5 +1,6 @@
 """The named keywords of the Python API: their types, and that they change nothing unless they are given."""
 
+import importlib
 import inspect
 import re
 import subprocess
@@ -165,3 +166,16 @@ def test_mypy_rejects_exactly_the_wrong_lines(tmp_path: Path) -> None:
     rejected = {int(number) for number in re.findall(r"^script\.py:(\d+): error", result.stdout, re.MULTILINE)}
     wrong = {number for number, line in enumerate(SCRIPT.splitlines(), 1) if line.endswith("# wrong")}
     assert rejected == wrong, result.stdout + result.stderr
+
+
+@pytest.mark.parametrize("package", ["", ".models.base", ".extraction", ".weights", ".settings", ".reference"])
+def test_public_signatures_can_be_inspected(package: str) -> None:
+    """`inspect` evaluates annotations, and fails on a name that only a type checker imports."""
+    module = importlib.import_module(f"video_features{package}")
+    public = [getattr(module, name) for name in getattr(module, "__all__", dir(module)) if not name.startswith("_")]
+    classes = [base for found in public if inspect.isclass(found) for base in found.__mro__]
+    methods = [member for cls in classes for name, member in vars(cls).items() if not re.match("_[^_]", name)]
+    annotated = [*classes, *filter(inspect.isfunction, public + methods)]
+    own = [found for found in annotated if str(found.__module__).startswith("video_features")]
+    annotations = [inspect.get_annotations(found) for found in own]
+    assert any(annotations)

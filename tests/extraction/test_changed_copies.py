@@ -1,6 +1,5 @@
 """Copies of streams and extractors are checked like new ones, and leave the original as it was."""
 
-from annotationlib import Format, get_annotations
 from dataclasses import fields, replace
 from typing import Any
 
@@ -15,8 +14,7 @@ STREAM = Stream(key="a", model="a", weights=Weights(), build_model=str, embeddin
 
 
 def test_stream_fields_are_the_arguments_of_stream() -> None:
-    names = list(get_annotations(StreamFields, format=Format.FORWARDREF))
-    assert names == [field.name for field in fields(Stream) if field.init]
+    assert list(StreamFields.__annotations__) == [field.name for field in fields(Stream) if field.init]
 
 
 @pytest.mark.parametrize("copy", [replace, Stream.changed])

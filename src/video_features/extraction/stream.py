@@ -83,7 +83,7 @@ class StreamFields(TypedDict, total=False):
     model: str
     weights: Weights
     weights_setting: str
-    build_model: Callable[[Path], nn.Module]
+    build_model: "Callable[[Path], nn.Module]"
     configuration: str
     structure: ModelStructure
     embedding_shape: EmbeddingShape
@@ -182,7 +182,7 @@ class Stream:
     model: str
     weights: Weights
     weights_setting: str = "weights"
-    build_model: Callable[[Path], nn.Module]
+    build_model: "Callable[[Path], nn.Module]"
     configuration: str = ""
     structure: ModelStructure = field(default_factory=ModelStructure)
     embedding_shape: EmbeddingShape

@@ -157,7 +157,7 @@ class ModelFamily(ABC):
         self.check_model_name(self.model_name)
 
     @abstractmethod
-    def build_model(self, checkpoint: Path) -> nn.Module:
+    def build_model(self, checkpoint: Path) -> "nn.Module":
         """Build the model and load its weights.
 
         Import PyTorch inside this method. A family in an installed package can then run from its cached, converted

@@ -340,7 +340,7 @@ class Features[Array = npt.NDArray[np.floating[Any]]]:
         scale_shape = [-1] + [1] * (array.ndim - 1)  # (N, 1, …), to broadcast over each step
         return array * self.scales[key].reshape(scale_shape)
 
-    def to_pandas(self) -> pd.DataFrame:
+    def to_pandas(self) -> "pd.DataFrame":
         """Return a DataFrame with one row per time step.
 
         The columns are `video` (the `name`), `start_seconds`, `end_seconds` and `embedding`, which holds float32
@@ -368,7 +368,7 @@ class Features[Array = npt.NDArray[np.floating[Any]]]:
         values: Mapping[str, Any] = self.values
         return {**values, **scales, "fps": np.array(self.fps), **times, **padded, **texts}
 
-    def plot(self) -> Figure:
+    def plot(self) -> "Figure":
         """Plot the features over time, and return the Matplotlib figure.
 
         Similar embeddings get similar colors: their first three principal components are red, green and blue. The

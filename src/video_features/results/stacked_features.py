@@ -52,7 +52,7 @@ class StackedFeatures:
         failed = f", failed={len(self.failed)}" if self.failed else ""
         return f"StackedFeatures(shape={self.embeddings.shape}, videos={len(set(self.paths))}{failed})"
 
-    def to_pandas(self) -> pd.DataFrame:
+    def to_pandas(self) -> "pd.DataFrame":
         """Return a DataFrame with the columns `path`, `video` (the name), `start_seconds`, `end_seconds`, `embedding`.
 
         The cells of `embedding` are views of the rows of `embeddings`.

@@ -194,7 +194,7 @@ class ModelVariants:
 
 
 def load_state_dict_strict(
-    model: torch.nn.Module,
+    model: "torch.nn.Module",
     state: StateDict,
     path: Path,
     *,

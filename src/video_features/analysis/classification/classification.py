@@ -167,7 +167,7 @@ class Classification:
         """Save the classifier as safetensors, for `classify(..., classifier=location)`."""
         self.classifier.save(location, self._guard)
 
-    def plot(self) -> Figure:
+    def plot(self) -> "Figure":
         """Plot the best feature's confusion matrix, and the ranking of the features. Needs Matplotlib."""
         from ...results.pyplot_figure import create_pyplot_figure
 

@@ -98,7 +98,7 @@ class SegmentTable[Row: SegmentRow = SegmentRow](Sequence[Row]):
         """Return one JSON-serializable dict per row."""
         return list(map(Header(dict.fromkeys(self.columns)).to_dict, self))
 
-    def to_pandas(self) -> pd.DataFrame:
+    def to_pandas(self) -> "pd.DataFrame":
         """Return the table as a DataFrame. Raises ImportError if pandas is not installed."""
         import pandas as pd
 
