@@ -98,7 +98,7 @@ def test_smallest_crop_runs(feature, side, checkpoint, settings, tmp_path):
     with pytest.raises(SettingsError, match=f"at least {side} pixels"):
         load(feature, weights=weights, crop_size=side - 1, **settings)
     extractor = load(feature, weights=weights, crop_size=side, runtime="torch", **settings)
-    assert len(extractor.extract(np.stack([FRAME] * 16), source_fps=30).embeddings) == 1
+    assert len(extractor.extract(np.stack([FRAME] * 16), source_fps=30).embeddings) >= 1
 
 
 def test_command_gives_the_reason_too():

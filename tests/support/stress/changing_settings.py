@@ -29,7 +29,7 @@ import pytest
 from support.media.media_files import write_video
 from support.models import transparent_models
 from support.running import run_cli
-from video_features import load_features, stack_features, status
+from video_features import iter_features, stack_features, status
 from video_features.errors import VideoFeaturesError
 
 NAMES = "abcd"
@@ -75,7 +75,7 @@ def list_kept(name):
     found = []
     for folder in [Path("out"), *Path("out/.replaced").glob("*")]:
         with suppress(VideoFeaturesError):
-            found.append(np.array(load_features(folder, video=name).embeddings))
+            found += [np.array(features.embeddings) for features in iter_features(folder) if features.name == name]
     return found
 
 
@@ -108,6 +108,7 @@ class Project:
         self.random = random.Random(seed)
         self.irreplaceable = {}  # the embeddings of deleted and damaged videos, by name
         self.problems = []
+        self.has_moved = False
         Path("mine.yaml").write_text(RECIPE)
         Path("v").mkdir()
         for name in NAMES:
@@ -151,9 +152,9 @@ class Project:
         ]
         if self.random.random() < 0.1:
             words.append("--prune")
-            self.irreplaceable = {
-                name: one for name, one in self.irreplaceable.items() if Path(f"v/{name}.mp4").exists()
-            }
+            # At a new path, a damaged file is another video, and the recorded one is gone.
+            spared = set() if self.has_moved else {path.stem for path in Path("v").iterdir()}
+            self.irreplaceable = {name: one for name, one in self.irreplaceable.items() if name in spared}
         return words
 
     def move(self):
@@ -162,6 +163,7 @@ class Project:
         os.chdir(target.parent)
         Path(target.name.removesuffix("-moved")).rename(target)
         os.chdir(target)
+        self.has_moved = True
         assert self.count_left() == before
 
     def count_left(self):
@@ -172,6 +174,8 @@ class Project:
     def check_outputs_have_returned(self, words):
         kind = int(words[words.index("--fps") + 1]), "--normalize" in words
         for name, saved in self.irreplaceable.items():
+            if "--overwrite" in words and Path(f"v/{name}.mp4").exists():  # the damaged file takes the name
+                continue
             if get_kind(saved) == kind and not any(name == other for other, _ in read_outputs()):
                 self.problems.append(f"the features of {name} have not returned")
 
@@ -184,7 +188,9 @@ class Project:
         old = [word for word in words if word != "--overwrite"]
         self.run(old, self.choose_kill())
         result = self.run(old)
-        assert {name: array.tolist() for name, array in read_outputs()} == before, result.output
+        after = {name: array.tolist() for name, array in read_outputs()}
+        assert before.items() <= after.items(), result.output
+        assert after.keys() - before.keys() <= self.irreplaceable.keys()  # an earlier `--overwrite` has set them aside
         assert list_computed() == computed, result.output
 
     def choose_kill(self):
