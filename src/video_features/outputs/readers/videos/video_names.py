@@ -97,7 +97,7 @@ class VideoNames:
 
     def __init__(self, videos: Sequence[SavedVideo], root: str | None = None) -> None:
         self._videos = videos
-        self._root_depth = 0 if root is None else len(_split_name(root))
+        self._root_parts = [] if root is None else _split_name(root)
         self._endings: dict[tuple[int, bool], VideosByName] = {}
         self._key_endings: dict[int, VideosByName] = {}
 
@@ -188,12 +188,14 @@ class VideoNames:
         if index is None or DRIVE.fullmatch(parts[index]):
             return False
         is_absolute = is_absolute_anywhere(name) or name.startswith("~") or URL_PREFIX.match(name)
-        depth = len(video_parts) + index + 1
-        if is_absolute and depth < self._root_depth:  # above the root, as /disk1/videos is now /disk2/videos
+        folder = video_parts[: index + 1]
+        is_above_root = folder == self._root_parts[:-1][: len(folder)]
+        if is_absolute and is_above_root:  # as /disk1/videos is now /disk2/videos
             return False
         if NUMBER.sub("0", parts[index]) == NUMBER.sub("0", video_parts[index]):  # mouse1 and mouse2
             return True
-        return depth > self._root_depth and (index == PARENT_INDEX or not is_absolute)
+        is_replaced_by_root = is_above_root or folder == self._root_parts
+        return not is_replaced_by_root and (index == PARENT_INDEX or not is_absolute)
 
     def _find_owner_of_key(self, name: str, video: SavedVideo) -> list[SavedVideo]:
         """Return the video `KEY.mp4` if the name `KEY` has matched another file of the same WebDataset sample, or [].
