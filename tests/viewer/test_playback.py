@@ -168,7 +168,7 @@ def test_all_parts_show_the_displayed_frame(rate: str, is_exported: bool, open_p
             page.keyboard.press("Shift+ArrowRight")
             limit = Fraction(tenths, 10) + Fraction(1, 2000)  # times are rounded to milliseconds
             assert check_one_frame(page) == math.ceil(limit * Fraction(rate)) - 1
-        for seconds in (0.7999999, 1 / 30, 2 / 30, 32 / 30):  # as the player's own controls seek
+        for seconds in (0.799999, 1 / 30, 2 / 30, 32 / 30):  # as the player's own controls seek
             player.evaluate("(video, seconds) => video.currentTime = seconds", seconds)
             check_one_frame(page)
         for milliseconds in (70, 110, 130):
