@@ -94,7 +94,7 @@ def video_has_audio(video: VideoItem) -> bool | None:
 
 
 def guess_is_audio(video: VideoItem) -> bool | None:
-    """Like `is_audio_file`, for a listing, which cannot open every file. None if only the file can tell."""
+    """Like `is_audio_file`, for a listing, which cannot open every file. None if the suffix is ambiguous."""
     if _has_visual_features(video):
         return False
     return True if video.location.lower().endswith((*AUDIO_SUFFIXES, *RARE_AUDIO_SUFFIXES)) else None

@@ -136,7 +136,7 @@ def _find_video_items(value: Any) -> list[Any]:
 
 
 def _maps_videos_to_captions(value: dict[str, Any]) -> bool:
-    """Tell `{"a.mp4": "A dog."}` and `{"a": ["A dog runs.", …]}` from lists of videos, as in `{"train": ["a", …]}`."""
+    """Detect `{"a.mp4": "A dog."}` and `{"a": ["A dog runs.", …]}`, but not lists of videos: `{"train": ["a", …]}`."""
     texts = [text for member in value.values() for text in (member if isinstance(member, list) else [member])]
     if not texts or not all(isinstance(text, str) for text in texts):
         return False

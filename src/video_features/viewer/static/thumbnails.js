@@ -46,7 +46,7 @@ function thumbnail(video, src) {
   if (video?.is_audio) return placeholder("Audio");
   const unreadable = () => placeholder("No thumbnail");
   const findSource = async (image) => {
-    const isAudio = video?.is_audio === null && (await fetchJson(`api/videos/${video.id}/is-audio`).catch(() => false)); // its name does not tell
+    const isAudio = video?.is_audio === null && (await fetchJson(`api/videos/${video.id}/is-audio`).catch(() => false)); // the suffix is ambiguous
     if (!isAudio) return src;
     image.replaceWith(placeholder("Audio"));
   };

@@ -197,7 +197,7 @@ class RunGroup:
         """
         saved_video = _find_saved_video(video, run, index)
         moved = run.relocate(video)
-        # Only the outputs can tell a moved video from a namesake.
+        # Only the outputs distinguish a moved video from another of the same name.
         if moved is not video and (saved_video is None or saved_video.path == moved.path):
             self._logged_as.setdefault(moved, {})[video] = None
             video = moved
