@@ -79,6 +79,8 @@ hypothesis.settings.register_profile(
     "reproducible", derandomize=True, deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
 )
 hypothesis.settings.load_profile("reproducible")
+# Hypothesis also draws the literals in our source, so any edit would change the examples. It has no setting for this.
+mock.patch("hypothesis.internal.constants_ast._is_local_file", lambda path: False).start()
 
 
 def unit_of_work(nodeid: str) -> tuple[int, str]:
