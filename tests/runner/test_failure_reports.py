@@ -89,6 +89,8 @@ def test_status_names_time_ranges_and_changed_videos():
         ("mine.py --top null --no-center", "mine.py", "set --no-center and set --top null"),
         ("mine.py", "mine.py --top 3", "remove --top"),
         ("colour,channel --colour.fps 2", "colour,channel", "set --colour.fps 2"),
+        ("colour --fps 2", "colour --colour.fps 3", "set --colour.fps 2"),
+        ("colour", "colour --colour.fps 3", "remove --colour.fps"),
     ],
 )
 def test_conflict_first_offers_the_settings_that_resume(first, second, advice):

@@ -32,6 +32,13 @@ class RequestedExtractor(NamedTuple):
     prefix: str
     origins: SettingOrigins
 
+    def name_as_given(self, setting: str) -> str:
+        """Return `clip.fps` if the setting was given to this extractor alone. A plain `fps` would not override that."""
+        is_from_user = self.origins.get(self.name, setting) >= Origin.CONFIG
+        if self.origins.has_prefix(self.name, setting) and (self.prefix or is_from_user):
+            return f"{self.name}.{setting}"
+        return setting
+
 
 class ResumeOptions(NamedTuple):
     """How to change a command for one extractor. The names in `to_set` lack the extractor's prefix."""
@@ -75,8 +82,7 @@ def find_resume_options(
         elif is_given and origins.is_in_recipe(requested.name, key):
             return None  # removing an option would leave the recipe's value
         elif is_given:
-            prefix = requested.prefix if origins.has_prefix(requested.name, key) else ""
-            options.to_remove.append(Setting(prefix + key))
+            options.to_remove.append(Setting(requested.name_as_given(key)))
     return options
 
 
@@ -98,9 +104,9 @@ def find_way_to_resume(all_options: Sequence[ResumeOptions], others: Collection[
         for setting in options.to_set:
             unchanged = [one.requested.settings for one in all_options if setting not in one.to_set]
             suits_all = all(getattr(one, setting.name, setting.value) == setting.value for one in (*unchanged, *others))
-            has_own_option = options.requested.origins.has_prefix(options.requested.name, setting.name)
-            prefix = "" if suits_all and not has_own_option else options.requested.prefix
-            to_set.append(Setting(prefix + setting.name, setting.value))
+            requested = options.requested
+            name = requested.name_as_given(setting.name) if suits_all else requested.prefix + setting.name
+            to_set.append(Setting(name, setting.value))
     to_remove = [setting for options in all_options for setting in options.to_remove]
     steps = [Message("set {}", setting) for setting in to_set] + [Message("remove {}", one) for one in to_remove]
     if not steps:
