@@ -3,6 +3,7 @@
 import os
 import pickle
 import random
+import subprocess
 import sys
 
 import av
@@ -123,3 +124,14 @@ def test_forked_worker_starts_its_own_pass(tmp_path, decoded):
                 os._exit(0 if is_right else 1)
         assert os.waitpid(child, 0)[1] == 0
         assert read_number(video, 3) == 3
+
+
+def test_reader_that_outlives_the_modules_exits_quietly(tmp_path):
+    program = (
+        "import os, sys, video_features as vf\n"
+        "video = vf.open_video(sys.argv[1])\n"
+        "video.get_frames_at([1]), video.get_frames_at([2])\n"
+        "os.kept = vf, video  # freed only while the interpreter clears this module\n"
+    )
+    done = subprocess.run([sys.executable, "-c", program, write(tmp_path / "a.mp4")], capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (0, "")

@@ -24,6 +24,9 @@ _owner_pid: int | None = None
 _cpu_share: int | None = None
 _leaked_after_fork: WeakValueDictionary[int, object] = WeakValueDictionary()  # by `id`
 
+# Keeps an object from ever being freed. A normal reference would be dropped at exit.
+leak: Callable[[object], None] = ctypes.PYFUNCTYPE(None, ctypes.py_object)(("Py_IncRef", ctypes.pythonapi))
+
 
 def on_fork(
     *,
@@ -49,7 +52,7 @@ def leak_after_fork(value: object) -> None:
 
 def _leak_inherited_objects() -> None:
     for value in _leaked_after_fork.values():
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(value))  # a normal reference would be dropped at exit
+        leak(value)
 
 
 on_fork(in_child=_leak_inherited_objects)

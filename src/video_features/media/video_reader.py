@@ -10,6 +10,7 @@ With a time range, indices count from the range's first frame, whereas times sti
 
 import operator
 import os
+import sys
 from collections import defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
@@ -22,7 +23,7 @@ from typing import Any, SupportsFloat, SupportsIndex
 import numpy as np
 import numpy.typing as npt
 
-from .._utils.process import leak_after_fork
+from .._utils.process import leak, leak_after_fork
 from ..errors import MediaError, NotApplicableError, pluralize
 from ..messages import Hint, either
 from .audio.audio_track import AudioFileTrack
@@ -93,9 +94,17 @@ class VideoReader:
     def __copy__(self) -> VideoReader:
         return deepcopy(self)  # a copy that shared the source would close it for both readers
 
-    def __del__(self) -> None:
+    def __del__(
+        self, is_finalizing: Callable[[], bool] = sys.is_finalizing, leak: Callable[[object], None] = leak
+    ) -> None:
         # Close the container now. Otherwise the garbage collector might free it in a forked process, which can hang.
-        self.close()
+        try:
+            self.close()
+        except Exception:
+            # At exit, the globals of any module may already be None. That is why the functions here are arguments.
+            if not is_finalizing():
+                raise
+            leak(self)  # freeing its paused generators would fail too
 
     def __enter__(self) -> VideoReader:
         return self
