@@ -171,3 +171,8 @@ def test_more_than_999_shots_at_120_fps(tmp_path: Path, monkeypatch: pytest.Monk
     assert len(first) == 999 and first + second == [(k, k + 1) for k in range(1010)]
     with pytest.raises(SettingsError, match="at most 999 events"):
         render_segments([SegmentRow(str(video), 0, 1)] * 1000, "edl")
+
+
+def test_range_in_the_second_half_of_the_last_frame_is_that_frame(tmp_path: Path) -> None:
+    path = write_with_timecode(tmp_path / "a.mov", Fraction(25), None)  # frame 39 lasts from 1.56 s to 1.6 s
+    assert b"00:00:01:14 00:00:01:15 00:00:00:00" in render_segments([SegmentRow(str(path), 1.59, 1.6)], "edl")

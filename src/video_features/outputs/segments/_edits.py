@@ -35,6 +35,8 @@ class Edit:
     def to_frame_range(self, fps: float) -> tuple[int, int]:
         """Return the half-open range of frames, at least one frame long."""
         first = round(self.start_seconds * fps)
+        if self.media.seconds and self.start_seconds < self.media.seconds:  # no frame follows the last one
+            first = min(first, max(0, round(self.media.seconds * fps) - 1))
         return first, max(first + 1, round(self.end_seconds * fps))
 
 
