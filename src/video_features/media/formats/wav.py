@@ -11,11 +11,12 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from typing import IO, Any, NamedTuple, cast
+from typing import IO, NamedTuple, cast
 
 import numpy as np
 import numpy.typing as npt
 
+from ..archives.base import FileSlice
 from ..containers.container import AvInput, to_binary_file
 from ..identification.identity import Identity
 from ..parsers.container_elements import (
@@ -344,39 +345,16 @@ def _chunks_reach_end(file: IO[bytes], position: int, file_bytes: int) -> bool:
     return position >= file_bytes - 1
 
 
-class _HeaderOverlay(io.RawIOBase):
+class _HeaderOverlay(FileSlice):
     """A view of the first `end` bytes of `file`, with `header` in place of the first `replaced` bytes. Owns `file`."""
 
     def __init__(self, file: IO[bytes], header: bytes, replaced: int, end: int) -> None:
-        self._file = file
         self._header = header
         self._shift = len(header) - replaced
-        self._size = end + self._shift
-        self._position = 0
+        super().__init__(file, 0, end + self._shift, owns_file=True)
 
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True
-
-    def tell(self) -> int:
-        return self._position
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        self._position = offset + {io.SEEK_SET: 0, io.SEEK_CUR: self._position, io.SEEK_END: self._size}[whence]
-        return self._position
-
-    def readinto(self, buffer: Any) -> int:
-        wanted = max(0, min(len(buffer), self._size - self._position))
-        data = self._header[self._position : self._position + wanted]
-        if len(data) < wanted:
-            self._file.seek(self._position + len(data) - self._shift)
-            data += self._file.read(wanted - len(data))
-        buffer[: len(data)] = data
-        self._position += len(data)
-        return len(data)
-
-    def close(self) -> None:
-        self._file.close()
-        super().close()
+    def _read_at(self, offset: int, count: int) -> bytes:
+        data = self._header[offset : offset + count]
+        if len(data) < count:
+            data += super()._read_at(offset + len(data) - self._shift, count - len(data))
+        return data

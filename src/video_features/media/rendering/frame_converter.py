@@ -16,6 +16,7 @@ from ..checks.low_bit_depth import check_levels
 from ..checks.unsupported_colors import check_colors
 from ..containers.container import Container, get_same_stream
 from ..source import RGB, DecodedFrame, Frame, HdrColors, ReadOptions, YuvLayout, YuvPlanes
+from ..sources.memory_frames import to_contiguous
 from .alpha import (
     HeifAlpha,
     decode_first_frame,
@@ -202,7 +203,7 @@ class FrameConverter:
         alpha = self._read_alpha(decoded, plan, separate_alpha)
         if alpha is not None:
             rgb = self._renderer.composite(rgb, alpha)
-        rgb = _make_contiguous(_orient(rgb, plan.orientation))
+        rgb = to_contiguous(_orient(rgb, plan.orientation))
         return rgb_through_jpeg(rgb) if through_jpeg else rgb
 
     def _read_alpha(
@@ -473,15 +474,17 @@ def shrink_to_rgb(frame: Frame, width: int, height: int) -> RGB | None:
         return None
     if decoded.is_transposed:
         width, height = height, width
-    options: dict[str, Any] = {
-        "width": width,
-        "height": height,
-        "format": "rgb24",
-        "interpolation": "BICUBIC",
-        "threads": 1,
-    }
     matrix = REFORMATTER_MATRICES[planes.layout.matrix]
-    small = VideoReformatter().reformat(decoded.pixels, src_colorspace=matrix, dst_colorspace=matrix, **options)
+    small = VideoReformatter().reformat(
+        decoded.pixels,
+        width,
+        height,
+        "rgb24",
+        src_colorspace=matrix,
+        dst_colorspace=matrix,
+        interpolation="BICUBIC",
+        threads=1,
+    )
     return _orient(small.to_ndarray(), (decoded.is_transposed, decoded.mirrored)).copy()
 
 
@@ -490,16 +493,6 @@ def _orient(rgb: npt.NDArray[Any], orientation: Orientation) -> RGB:
     if is_transposed:
         rgb = rgb.swapaxes(0, 1)
     return np.flip(rgb, flipped_axes) if flipped_axes else rgb
-
-
-def _make_contiguous(rgb: RGB) -> RGB:
-    """Like `np.ascontiguousarray`, which takes three times as long for a rotated frame."""
-    if rgb.strides[1:] == (3, 1):
-        return np.ascontiguousarray(rgb)
-    contiguous = np.empty(rgb.shape, rgb.dtype)
-    for channel in range(3):
-        contiguous[..., channel] = rgb[..., channel]
-    return contiguous
 
 
 def _fill_odd_column(converted: VideoFrame, decoded: VideoFrame) -> VideoFrame:

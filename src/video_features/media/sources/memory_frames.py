@@ -100,8 +100,8 @@ def hash_frames(frames: npt.NDArray[Any] | FrameList) -> str:
 
 
 def to_contiguous(rgb: npt.NDArray[np.uint8]) -> npt.NDArray[np.uint8]:
-    """Like `np.ascontiguousarray` for a frame (H, W, 3), but several times as fast for separate color planes."""
-    if rgb.strides[2] == 1:
+    """Like `np.ascontiguousarray` for a frame (H, W, 3), but several times as fast if it is rotated or planar."""
+    if rgb.strides[1:] == (3, 1):
         return np.ascontiguousarray(rgb)
     contiguous = np.empty(rgb.shape, rgb.dtype)
     for channel in range(3):
