@@ -539,6 +539,5 @@ def _with_raw_mode(image: Any, raw_mode: str) -> Any:
         if decoder == "ppm":
             decoder, arguments = "raw", raw_mode
         arguments = raw_mode if isinstance(arguments, str) else (raw_mode, *arguments[1:])
-        changed = decoder, box, offset, arguments
-        image.tile[index] = getattr(tile, "_make", tuple)(changed)  # a named tuple since Pillow 11
+        image.tile[index] = tile._make((decoder, box, offset, arguments))
     return image

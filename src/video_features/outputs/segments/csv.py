@@ -63,9 +63,8 @@ def format_csv_row(cells: Sequence[Any]) -> str:
 
 def _join_cells(cells: Sequence[Any], *, quotes_all: bool = False) -> str:
     text = io.StringIO()
-    # Older Python versions quote a cell with a line break only if that character is in the `lineterminator`.
-    csv.writer(text, lineterminator="\r\n", quoting=csv.QUOTE_ALL if quotes_all else csv.QUOTE_MINIMAL).writerow(cells)
-    return text.getvalue().removesuffix("\r\n")
+    csv.writer(text, lineterminator="", quoting=csv.QUOTE_ALL if quotes_all else csv.QUOTE_MINIMAL).writerow(cells)
+    return text.getvalue()
 
 
 def is_escaped(cell: str) -> bool:
