@@ -122,9 +122,9 @@ def _pad(text: str, width: int) -> str:
     return text + " " * (width - measure_width(text))
 
 
-def fit_paragraphs(text: str, *, hanging: int = 0, max_width: int = UNLIMITED_WIDTH) -> str:
+def fit_paragraphs(text: str, *, hanging: int = 0) -> str:
     """Wrap each line to the terminal's width, and indent its continuation by `hanging`. URLs and paths stay whole."""
-    width = min(get_terminal_columns(sys.stdout) or max_width, max_width)
+    width = get_terminal_columns(sys.stdout) or UNLIMITED_WIDTH
     wrapper = textwrap.TextWrapper(width, "", " " * hanging, break_long_words=False, break_on_hyphens=False)
     paragraphs = []
     for line in text.split("\n"):

@@ -1,7 +1,6 @@
 """The viewer's JSON responses. The scripts in static/ read their keys."""
 
 import base64
-import logging
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
@@ -47,8 +46,6 @@ from .overview import (
 from .search_api import INDEX_WAIT_SECONDS, JsonObject, SearchApi, hit_payload
 from .thumbnails import guess_is_audio, is_audio_file, video_has_audio
 from .transcoding import is_played_as_original
-
-log = logging.getLogger(__name__)
 
 LANE_BINS = 2400  # about the width of a screen in pixels
 PLAYHEAD_STEPS = 50  # time steps on each side of the playhead whose exact values are sent

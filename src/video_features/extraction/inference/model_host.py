@@ -77,9 +77,9 @@ class ModelHost:
     silence_embedding: Array | None = None
     _borrowed_placement: Placement | None = None
 
-    def __init__(self, stream: Stream, fetch_command: str = FETCH_COMMAND) -> None:
+    def __init__(self, stream: Stream) -> None:
         self.stream = stream
-        self.fetch_command = fetch_command
+        self.fetch_command = FETCH_COMMAND
         self.warnings = ModelWarnings()
         # The number of values per crop in the last preprocessed item that `choose_batch_size` was given.
         self._item_values: int | None = None

@@ -73,19 +73,6 @@ class PwcNet(FlowModel):
     selects_model = False
     Settings = PwcNetSettings
     settings: PwcNetSettings
-    align_corners = True  # see `modeling_pwc.warp`
-
-    def __init__(
-        self,
-        settings: PwcNetSettings,
-        resize: tuple[int, ...] | None = None,
-        *,
-        predict: bool = False,
-        align_corners: bool | None = None,
-    ) -> None:
-        super().__init__(settings, resize, predict=predict)
-        if align_corners is not None:
-            self.align_corners = align_corners
 
     def get_stream_fields(self) -> StreamFields:
         return {**super().get_stream_fields(), "postprocess": rescale_to_frame}
@@ -93,4 +80,4 @@ class PwcNet(FlowModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_pwc import load
 
-        return load(checkpoint, align_corners=self.align_corners)
+        return load(checkpoint, align_corners=True)

@@ -443,24 +443,17 @@ class OutputIndex:
         log.warning("skipping %s without metadata, such as %s in %s", count, strays[0].name, file)
         return OutputIndex(self.root, kept)
 
-    def warn_about_missing(self, videos: Collection[SavedVideo] | None = None) -> None:
-        """Log one warning if any of `videos` is missing, and one for those that only the original of a copy still has.
-
-        By default, all videos are checked.
-        """
-        candidates = self.listing.iter_displaced_videos() if videos is None else videos
-        paths = {video.path for video in candidates if video.is_missing}
+    def warn_about_missing(self) -> None:
+        """Log one warning if any video is missing, and one for those that only the original of a copy still has."""
+        paths = {video.path for video in self.listing.iter_displaced_videos() if video.is_missing}
         if paths:
             advice = "their saved features are used, and `extract` finds videos that have moved"
             log.warning("%s: not found; %s", describe_paths(paths), advice)
-        self.warn_about_deleted_from_copy(videos)
+        self.warn_about_deleted_from_copy()
 
-    def warn_about_deleted_from_copy(self, videos: Collection[SavedVideo] | None = None) -> None:
+    def warn_about_deleted_from_copy(self) -> None:
         """Log one warning if videos were deleted from a copy of a project, and so have their original paths again."""
         originals = find_deleted_from_copy(self.listing)
-        if videos is not None:
-            paths = {video.path for video in videos}
-            originals = {deleted: original for deleted, original in originals.items() if original in paths}
         if originals:
             log.warning(
                 "%s: not found in this copy, so the original is listed instead, as %s",

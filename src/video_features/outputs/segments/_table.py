@@ -2,7 +2,6 @@
 
 import copy
 import io
-import logging
 import os
 import pkgutil
 from collections.abc import Iterable, Mapping, Sequence
@@ -23,7 +22,6 @@ from ._row import SEGMENT_COLUMNS, Header, SegmentRow
 if TYPE_CHECKING:
     import pandas as pd
 
-log = logging.getLogger(__name__)
 
 MAX_CELL_LENGTH = 50  # when printed, as in pandas
 
