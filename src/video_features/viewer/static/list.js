@@ -49,7 +49,7 @@ class VideoList {
     const orders = this.orders.map((radio) => h("label", {}, radio, radio.value));
     this.heading = h("h2");
     this.about = h("p", { class: "faint" });
-    this.items = new LazyList(h("ul", { class: exported ? "videos filmstrips" : "videos" }), (video) => videoItem(video, tables), ({ near, ...video }) => JSON.stringify(video));
+    this.items = new LazyList(h("ul", { class: exported ? "videos filmstrips" : "videos" }), (video) => videoItem(video, tables), toCardKey);
     this.element = h("section", { class: "listing" },
       h("div", { class: "heading" }, this.heading, tables.clear, !exported && h("button", { type: "button", onclick: oncePerDoubleClick(() => this.exportList()) }, "Export list")),
       h("div", { class: "tools", hidden: Boolean(exported) }, this.text, this.state, h("span", { class: "tools" }, h("small", {}, "Duration (s)"), this.lengths), h("span", { class: "tools", role: "radiogroup", "aria-label": "Sort by" }, h("small", {}, "Sort by"), orders)),
@@ -131,6 +131,9 @@ class VideoList {
     this.onchange(this.listed);
   }
 }
+
+/** A card is rebuilt when this key changes, which interrupts scrubbing. So it leaves out what a card does not show. */
+const toCardKey = ({ near, has_duration, ...video }) => JSON.stringify(video);
 
 const foldText = (text) => text.normalize().toLowerCase().replaceAll("\\", "/");
 
