@@ -20,7 +20,7 @@ from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.formats.pickle import FORMAT as PICKLE
 from video_features.outputs.provenance import OutputMetadata
 from video_features.results import ClassScore, Outcome, Prediction
-from video_features.runner.resume.update_decision import WantedOutput
+from video_features.runner.resume.update_decision import WantedOutput, decide
 
 LITE0 = {"model": "tf_efficientnet_lite0", "device": "cpu"}
 FOLDER = Path("timm") / "tf_efficientnet_lite0"
@@ -58,9 +58,8 @@ def find_finished(sink: FileSink, name: str, *, overwrite: bool = False, **chang
     """Return the output if a run would skip it, or None if it would extract it. Raises the error of a conflict."""
     metadata = OutputMetadata.from_json(record(**changes))
     source = dataclasses.replace(metadata.source, fps=None)  # unknown before the video is opened
-    action = WantedOutput(
-        sink, name, metadata.provenance, source, ExtraFiles(predictions=True), overwrite=overwrite
-    ).decide()
+    wanted = WantedOutput(sink, name, metadata.provenance, source, ExtraFiles(predictions=True))
+    action = decide(wanted.inspect(overwrite=overwrite), overwrite=overwrite)
     if action.error is not None:
         raise action.error
     return action.output
@@ -208,8 +207,8 @@ def test_output_without_the_requested_preview_counts_as_missing(tmp_path: Path) 
     write(FileSink(tmp_path, NUMPY), features())
     metadata, sink = OutputMetadata.from_json(record()), FileSink(tmp_path, NUMPY)
     source = dataclasses.replace(metadata.source, fps=None)
-    assert WantedOutput(sink, "a", metadata.provenance, source).decide().output is not None
-    action = WantedOutput(sink, "a", metadata.provenance, source, ExtraFiles(preview=True)).decide()
+    assert decide(WantedOutput(sink, "a", metadata.provenance, source).inspect()).output is not None
+    action = decide(WantedOutput(sink, "a", metadata.provenance, source, ExtraFiles(preview=True)).inspect())
     assert action.output is None and action.error is None
 
 

@@ -14,7 +14,7 @@ from video_features.outputs.file_names import ExtraFiles
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.formats.numpy import FORMAT as NUMPY
 from video_features.outputs.provenance import OutputMetadata
-from video_features.runner.resume.update_decision import Verb, WantedOutput
+from video_features.runner.resume.update_decision import Verb, WantedOutput, decide
 
 METADATA: dict[str, Any] = {
     "feature": "clip",
@@ -76,7 +76,8 @@ def test_action_for_a_stored_output(
             (folder / "a_clip.json").unlink()
             (folder / "a_end_timestamps_ms.npy").unlink()
     for overwrite, expected in ((False, verb), (True, verb_with_overwrite)):
-        action = WantedOutput(sink, name, provenance, source, overwrite=overwrite).decide()
+        found = WantedOutput(sink, name, provenance, source).inspect(overwrite=overwrite)
+        action = decide(found, overwrite=overwrite)
         assert action.verb is expected
         assert (action.output is not None) == (expected in (Verb.SKIP, Verb.UPDATE))
         assert (action.error is not None) == (expected is Verb.CONFLICT)

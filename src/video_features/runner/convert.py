@@ -43,7 +43,7 @@ from .lazy_run import Run
 from .recipe_withdrawal import group_names_by_model, withdraw_from_recipes
 from .resume.known_videos import list_permitted_outputs
 from .resume.missing_namesakes import is_of_missing_namesake
-from .resume.update_decision import Verb, WantedOutput
+from .resume.update_decision import Verb, WantedOutput, decide
 
 log = logging.getLogger(__name__)
 
@@ -258,7 +258,8 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
     location = output.source
     try:
         # Compare with what the sink already has under this name. A conflict is returned as `action.error`.
-        action = WantedOutput(sink, output.name, metadata.provenance, metadata.source, overwrite=overwrite).decide()
+        wanted = WantedOutput(sink, output.name, metadata.provenance, metadata.source)
+        action = decide(wanted.inspect(overwrite=overwrite), overwrite=overwrite)
         if action.error is not None:
             raise action.error
         reason = "already converted"
@@ -266,7 +267,7 @@ def _convert_output(output: SavedOutput, metadata: OutputMetadata, sink: Sink, o
             if action.match is not Relation.SAME:
                 reason += "; updated the path and the modification time of the video"
             sink.update_source(output.name, metadata.provenance, metadata.source)
-            action = WantedOutput(sink, output.name, metadata.provenance, metadata.source).decide()
+            action = decide(wanted.inspect())
         # The sink already has an up-to-date copy.
         if action.output is not None:
             return Outcome(location, output.feature, "skipped", reason, action.output.features, action.output.files)

@@ -60,7 +60,7 @@ from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
 from .resume.settings_check import SettingsCheck
 from .resume.unchanged_outputs import FinishedOutputCheck
-from .resume.update_decision import NO_EXTRAS, Action, Verb, WantedOutput
+from .resume.update_decision import NO_EXTRAS, Action, Verb, WantedOutput, decide
 
 MAX_LISTED_VIDEOS = 10  # the report names at most this many of the videos in progress
 MAX_VIDEOS_PER_REASON = 5  # and this many of those that failed or conflict for one reason
@@ -491,7 +491,7 @@ class _Rerun:
         )
 
     def _decide(self, name: str, source: SourceMetadata, extras: ExtraFiles, **options: Any) -> Action:
-        return WantedOutput(
+        wanted = WantedOutput(
             self._sink,
             name,
             self._provenance,
@@ -500,7 +500,8 @@ class _Rerun:
             settings=self._settings,
             find_defect=self._get_logged_defect,
             **options,
-        ).decide()
+        )
+        return decide(wanted.inspect())
 
     def _get_logged_defect(self, features: Features) -> str | None:
         """Return the defect that a run has found in an output. Finding one needs the model."""

@@ -1,24 +1,9 @@
 """The update decision: what a run does about one feature of one video, and why.
 
-    stored under the video's output name                   action      with `overwrite`
-    -----------------------------------------------------  ----------  ----------------
-    the same video and settings, files intact              SKIP        SKIP
-    the same, but with another path or modification time   UPDATE      UPDATE
-    the same, but without the run's `counts_as`            UPDATE      UPDATE
-    the same, but files truncated or corrupt               EXTRACT     EXTRACT
-    nothing, another format, or an interrupted write       EXTRACT     EXTRACT
-    the reference tool's arrays, which match the run       SKIP        EXTRACT
-    any output whose main file was deleted                 EXTRACT     EXTRACT
-    other content, settings, weights, cells or arrays      CONFLICT    EXTRACT
-    an output that a bug of an older release has affected  CONFLICT    EXTRACT
-    broken links                                           CONFLICT    EXTRACT
-    unknown, because it cannot be read                     CONFLICT    CONFLICT
+`WantedOutput.inspect` reads what is saved under the video's output name, and `decide` has the rules as one table.
 
 Settings are compared by their effect on the video (`SettingsCheck`). Before any of this, `FolderGuard` stops a run
 whose values would differ in kind from the saved ones or, with `overwrite`, sets those outputs aside.
-
-`counts_as` is the metadata that marks an edited version of a user's model as equivalent to an earlier version. "Cells"
-are the values that a model reads from the video's row in an input table.
 
 A video that has outputs under a longer name keeps that name. If its output name belongs to another video, it takes its
 next candidate name, if there is any. EXTRACT becomes COPY if an output under another name has the video's SHA-256 and
@@ -37,7 +22,7 @@ again, and carries them out. These invariants hold:
 """
 
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from dataclasses import KW_ONLY, dataclass, replace
 from enum import Enum
@@ -57,7 +42,7 @@ from ...errors import (
 from ...extraction import ExtractorCore
 from ...inputs.row_columns import FILE_CELLS, add_file_cells, list_changed_columns
 from ...inputs.tasks import Task
-from ...media.identification.fingerprint import Content, Fingerprint
+from ...media.identification.fingerprint import Fingerprint
 from ...messages import AnyHint, Hint, Message, to_message
 from ...outputs.base import BareArrays, ExistingOutput, Sink, SinkResult
 from ...outputs.comparison.decoding import OpenVideo
@@ -67,10 +52,8 @@ from ...outputs.file_names import ExtraFiles
 from ...outputs.legacy_fingerprints import LegacyFingerprints
 from ...outputs.provenance import Provenance
 from ...outputs.readers.caching.catalog_entry import CatalogEntry
-from ...outputs.readers.videos.relation import Relation
-from ...outputs.readers.videos.saved_videos import (
-    SavedSource,
-)
+from ...outputs.readers.videos.relation import Relation, is_identical
+from ...outputs.readers.videos.saved_videos import SavedSource
 from ...outputs.sink_factory import create_sink
 from ...outputs.source_metadata import SourceMetadata
 from ...outputs.verdict_log import VerdictLog
@@ -119,7 +102,6 @@ class Action:
         damage: The location and cause of the damage, if any was found.
         lacks_metadata: Whether the action refers to arrays without metadata.
         known_paths: For EXTRACT, the paths that the stored output has recorded for this video, oldest first.
-        is_deleted: Whether the action replaces a conflicting output because its main file was deleted.
         displaced_path: If the action overwrites the output of a file that still exists at another path, that path.
     """
 
@@ -132,7 +114,6 @@ class Action:
     damage: str | None = None
     lacks_metadata: bool = False
     known_paths: tuple[str, ...] = ()
-    is_deleted: bool = False
     displaced_path: str | None = None
 
     @classmethod
@@ -197,6 +178,60 @@ class Decision:
         return "" if has_outputs else "new"
 
 
+@dataclass
+class Finding:
+    """What is saved under an output name, compared with a run. See `Action` for the attributes of the same name.
+
+    Attributes:
+        error: What forbids any change: a read error, a broken link, unknown arrays, or a name that cannot be written.
+        difference: The other video, content, settings, weights or table cells of the output, or a bug that affects it.
+        output: The output, if it is complete and has no such difference.
+        absence: Why there is no `output`, if there is no error, difference or damage either.
+        saved: What the output has recorded about its video.
+        lacks_link: Whether the metadata lacks the run's `counts_as`, which equates two versions of a user's model.
+    """
+
+    error: Exception | None = None
+    difference: str | None = None
+    damage: str | None = None
+    output: SinkResult | None = None
+    absence: str = NO_OUTPUTS
+    saved: SourceMetadata | None = None
+    match: Relation | NameClash | None = None
+    lacks_link: bool = False
+    lacks_metadata: bool = False
+    known_paths: tuple[str, ...] = ()
+    displaced_path: str | None = None
+
+
+def decide(found: Finding, *, overwrite: bool = False) -> Action:
+    """Choose the action for one output. Even `overwrite` keeps an output that matches, so that it can resume."""
+    keep = partial(Action, output=found.output, match=found.match)
+    extract = partial(Action, Verb.EXTRACT, match=found.match, known_paths=found.known_paths)
+    match found:
+        case Finding(error=Exception() as error):
+            return Action.conflict(error, damage=found.damage, lacks_metadata=found.lacks_metadata)
+        case Finding(difference=str() as difference) if overwrite:
+            reason = Message("overwriting: {}", to_message(difference).cause)
+            return extract(reason, displaced_path=found.displaced_path)
+        case Finding(difference=str() as difference):
+            return Action.conflict(OutputError(difference), match=found.match)
+        case Finding(damage=str() as damage):
+            return extract(damage, damage=damage)
+        case Finding(output=None):
+            return extract(found.absence)
+        case Finding(lacks_metadata=True):
+            return keep(Verb.SKIP, SKIPPED_WITHOUT_METADATA, lacks_metadata=True)
+        case Finding(match=Relation.MOVED | Relation.COPY, saved=SourceMetadata(path=old_path)):
+            return keep(Verb.UPDATE, f"moved from {old_path}")
+        case Finding(match=Relation.TOUCHED):
+            return keep(Verb.UPDATE, "same content, new modification time")
+        case Finding(lacks_link=True):
+            return keep(Verb.UPDATE, ALREADY_EXTRACTED)
+        case _:
+            return keep(Verb.SKIP, ALREADY_EXTRACTED)
+
+
 class UpdateDecider:
     """Decides whether to skip, update, copy, extract or fail each output of a video, without loading any model."""
 
@@ -236,25 +271,24 @@ class UpdateDecider:
 
     def _decide_by_name(self, task: Task, video: SharedSource) -> dict[str, Action]:
         source = task.source_metadata(self.context.run.source_fps)
+        overwrite = self.context.run.overwrite
         actions = {}
         for extractor in self.context.extractors:
             probe = self.defects.create_probe(task, extractor, video)
-            actions[extractor.name] = WantedOutput(
+            found = WantedOutput(
                 self.context.sink,
                 task.name,
                 self.context.provenance[extractor.name],
                 source,
                 extractor.extras,
-                overwrite=self.context.run.overwrite,
                 settings=self.settings_checks[extractor.name],
                 open_video=video.open,
                 probe=probe,
                 find_defect=partial(self.defects.find, probe),
                 content=task.fingerprint,
                 fingerprints=self.fingerprints,
-                cells=add_file_cells(task.video.columns, task.fingerprint.identity),
-                has_id=task.video.id is not None and not task.video.is_in_memory,
-            ).decide()
+            ).inspect(overwrite=overwrite)
+            actions[extractor.name] = decide(found, overwrite=overwrite)
             if (extractor.name, task.name) in self.returning:
                 actions[extractor.name] = Action(Verb.SKIP, "its old output would be taken back")
             old = self.set_aside.get((extractor.name, task.name))
@@ -268,8 +302,8 @@ class UpdateDecider:
         match = compare_sources(saved, source, task.fingerprint)
         if isinstance(match, NameClash):
             return action
-        action = replace(action, reason="overwriting: its output has other values", match=match)
-        return _with_known_paths(action, saved, source.path, task.name)
+        paths = _list_inherited_paths(match, saved, source.path)
+        return replace(action, reason="overwriting: its output has other values", match=match, known_paths=paths)
 
     def _get_requested(self, extractor: ExtractorCore) -> RequestedExtractor:
         prefix = f"{extractor.name}." if len(self.context.extractors) > 1 else ""
@@ -326,7 +360,12 @@ class UpdateDecider:
         for name in names:
             try:
                 stored = self.verifying_sink.find(name, provenance, extractor.extras)
-                if stored is None or not self._is_same_input(stored.metadata.source, task):
+                if stored is None:
+                    continue
+                saved = self.fingerprints.complete(stored.metadata.source)
+                if not saved.has_segment(task.video.segment) or _describe_column_conflict(saved, current, task):
+                    continue
+                if not is_identical(saved, task.fingerprint):
                     continue
                 settings = self.settings_checks[extractor.name]
                 conflict = settings.find_conflict(stored.metadata, current, open_video)
@@ -348,12 +387,6 @@ class UpdateDecider:
                     reason = f"same as {stored.metadata.source.path}"
                 return replace(extract, verb=Verb.COPY, reason=reason, output=original, original_name=name)
         return fallback
-
-    def _is_same_input(self, source: SourceMetadata, task: Task) -> bool:
-        if list_changed_columns(source.columns, add_file_cells(task.video.columns, task.fingerprint.identity)):
-            return False
-        sha256 = self.fingerprints.complete(source).sha256
-        return sha256 is not None and sha256 == task.fingerprint.sha256 and source.has_segment(task.video.segment)
 
     @cached_property
     def verifying_sink(self) -> Sink:
@@ -382,20 +415,13 @@ class UpdateDecider:
         return outcomes
 
 
-def _with_known_paths(action: Action, saved: SourceMetadata, path: str, name: str) -> Action:
-    """Add the recorded paths to an action that recomputes the output `name` from the same content.
+def _list_inherited_paths(match: Relation, saved: SourceMetadata, path: str) -> tuple[str, ...]:
+    """Return the recorded paths that a recomputed output keeps, because it comes from the same content.
 
     In a copy of a project, the video is at another `path`, and its content may only be probably the same.
     """
-    if action.verb is not Verb.EXTRACT or not isinstance(action.match, Relation):
-        return action
-    is_in_copy = action.match is Relation.UNVERIFIED and saved.path != path
-    if not action.match.has_same_content and not is_in_copy:
-        return action
-    # A repaired output starts without a history, unless the video may have outputs under another name.
-    if action.damage is not None and all(PurePath(path).stem == name for path in saved.known_paths):
-        return action
-    return replace(action, known_paths=tuple(saved.known_paths))
+    is_in_copy = match is Relation.UNVERIFIED and saved.path != path
+    return tuple(saved.known_paths) if match.has_same_content or is_in_copy else ()
 
 
 def _keep_former_paths(decision: Decision, known: KnownVideos | None) -> Decision:
@@ -414,17 +440,9 @@ def _keep_former_paths(decision: Decision, known: KnownVideos | None) -> Decisio
     return replace(decision, task=replace(task, former_paths=tuple(paths)))
 
 
-def _update_if_unlinked(action: Action, provenance: Provenance) -> Action:
-    """Turn a SKIP into an UPDATE if the output's metadata does not yet name the equivalent code version."""
-    if not provenance.counts_as or action.verb is not Verb.SKIP or action.output is None or action.lacks_metadata:
-        return action
-    stored = Provenance.from_json(action.output.features.record)
-    return replace(action, verb=Verb.UPDATE) if lacks_link(stored, provenance) else action
-
-
 @dataclass
 class WantedOutput:
-    """The output that a run would write under `name`. The table in this module's docstring lists the rules.
+    """The output that a run would write under `name`.
 
     Attributes:
         provenance: The run's settings and weights.
@@ -432,14 +450,11 @@ class WantedOutput:
         extras: Files that must exist in addition to the features.
         settings: The run's comparison of settings, which remembers its results.
         open_video: Shows whether other decoding settings change the video. Without it, they are assumed to.
-        probe: Compares another tool's arrays with the video. Without it, they always conflict.
+        probe: The run's task and extractor. Without it, another tool's arrays always conflict.
         find_defect: Describes what an older release got wrong in an output.
         content: Provides the video's digests, which are needed only if its path or modification time has changed. By
             default, the digests in `source` are used.
         fingerprints: The digests of videos whose outputs an older release saved without digests.
-        cells: The values in the video's table row, from `add_file_cells`. By default, `source.columns` is compared, if
-            it is set.
-        has_id: Whether `name` is the video's ID, which changes the hints of a conflict.
     """
 
     sink: Sink
@@ -448,123 +463,81 @@ class WantedOutput:
     source: SourceMetadata
     extras: ExtraFiles = NO_EXTRAS
     _: KW_ONLY
-    overwrite: bool = False
     settings: SettingsCheck | None = None
     open_video: OpenVideo | None = None
     probe: VideoProbe | None = None
     find_defect: Callable[[Features], str | None] | None = None
-    content: Content | None = None
+    content: Fingerprint | None = None
     fingerprints: LegacyFingerprints | None = None
-    cells: Mapping[str, Any] | None = None
-    has_id: bool = False
 
-    def decide(self) -> Action:
-        """Choose an action by comparing the wanted output with the one that is saved under its name."""
-        try:
-            return _update_if_unlinked(self._look_up(), self.provenance)
-        except OutputError as error:
-            return Action.conflict(error)
-
-    @cached_property
-    def _settings(self) -> SettingsCheck:
-        return self.settings or SettingsCheck(self.provenance, VerdictLog(None))
-
-    def _look_up(self) -> Action:
-        """Raises OutputError if the sink cannot be read."""
+    def inspect(self, *, overwrite: bool = False) -> Finding:
+        """Read what `decide` needs, cheapest first. With `overwrite`, arrays without metadata count as absent."""
+        found = Finding()
+        settings = self.settings or SettingsCheck(self.provenance, VerdictLog(None))
         try:
             stored = self.sink.find(self.name, self.provenance, self.extras)
             if stored is not None:
-                action = self._decide_on_stored(stored)
-                return _with_known_paths(action, stored.metadata.source, self.source.path, self.name)
-            if not self.overwrite:
-                arrays = self.sink.find_bare_arrays(self.name, self.provenance)
-                if arrays:
-                    return _decide_on_bare_arrays(arrays, self.probe, self._settings)
+                self._inspect_stored(stored, settings, found)
+            elif not overwrite and (arrays := self.sink.find_bare_arrays(self.name, self.provenance)):
+                found = _inspect_bare_arrays(arrays, self.probe, settings)
         except DamagedError as error:
-            return self._extract_if_name_is_valid(error.problem, damage=error.problem)
-        return self._extract_if_name_is_valid(NO_OUTPUTS)
+            found.damage = error.problem
+            # A repaired output starts without a history, unless the video may have outputs under another name.
+            if all(PurePath(path).stem == self.name for path in found.known_paths):
+                found.known_paths = ()
+        except OutputError as error:
+            found.error = error
+        if found.error is None and found.output is None and (overwrite or found.difference is None):
+            try:
+                self.sink.check_name(self.name, self.provenance, self.extras)
+            except OutputError as error:
+                found.error = error
+        return found
 
-    def _decide_on_stored(self, stored: ExistingOutput) -> Action:
-        """Compare a stored output's video, settings and table cells with the run, and then check its files."""
+    def _inspect_stored(self, stored: ExistingOutput, settings: SettingsCheck, found: Finding) -> None:
+        """Fill in `found`: compare the video, the settings and the table cells, and then check the output's files."""
         saved = stored.metadata.source
-        # Legacy metadata lacks the video's digests, which are stored separately.
         if self.fingerprints is not None:
             saved = self.fingerprints.complete(saved)
         match = compare_sources(saved, self.source, self.content or self.source, stored.local_folder)
-        # The comparison may have tried to hash the video, and failed to read it.
-        if isinstance(self.content, Fingerprint) and self.content.error is not None:
-            return Action.conflict(_explain_unreadable(self.content))
+        if self.content is not None and self.content.error is not None:  # hashing the video has failed
+            found.error = _explain_unreadable(self.content)
+            return
+        found.saved, found.match = saved, match
+        if isinstance(match, Relation):
+            found.known_paths = _list_inherited_paths(match, saved, self.source.path)
+        found.displaced_path = find_displaced_video(match, saved, self.source, stored.local_folder)
 
-        displaced_path = find_displaced_video(match, saved, self.source, stored.local_folder)
-        conflict = describe_source_conflict(
-            match, saved, self.source, has_id=self.has_id, displaced_path=displaced_path
+        task = None if self.probe is None else self.probe.task
+        has_id = task is not None and task.video.id is not None and not task.video.is_in_memory
+        difference = describe_source_conflict(
+            match, saved, self.source, has_id=has_id, displaced_path=found.displaced_path
         )
-        if conflict is None:
-            other_settings = self._settings.find_conflict(stored.metadata, self.source, self.open_video)
-            if other_settings is not None:
-                conflict = self._settings.explain_with_options(other_settings, stored.metadata)
-        if conflict is None:
-            conflict = _describe_column_conflict(saved, self.source, self.cells)
-        if conflict is not None:
-            return self._resolve_conflict(conflict, stored, match, displaced_path)
+        if difference is None and (conflict := settings.find_conflict(stored.metadata, self.source, self.open_video)):
+            difference = settings.explain_with_options(conflict, stored.metadata)
+        difference = difference or _describe_column_conflict(saved, self.source, task)
+        if difference is not None:
+            if stored.is_deleted is not None and stored.is_deleted():
+                found.absence = "its main file was deleted"
+            else:
+                found.difference = difference
+            return
 
-        assert isinstance(match, Relation)
-        try:
-            finished = stored.open()
-            if finished:
-                return self._decide_on_finished(finished, match, saved)
-        except DamagedError as error:
-            return self._extract_if_name_is_valid(error.problem, match, damage=error.problem)
-        return self._extract_if_name_is_valid("saved in another format, or without predictions or preview", match)
-
-    def _resolve_conflict(
-        self, conflict: str, stored: ExistingOutput, match: Relation | NameClash, displaced_path: str | None
-    ) -> Action:
-        """Choose the action for an output of another video, or with other content, settings or cells."""
-        if stored.is_deleted is not None and stored.is_deleted():
-            return replace(self._extract_if_name_is_valid("its main file was deleted", match), is_deleted=True)
-        if not self.overwrite:
-            return Action.conflict(OutputError(conflict), match=match)
-        action = self._extract_if_name_is_valid(Message("overwriting: {}", to_message(conflict).cause), match)
-        return replace(action, displaced_path=displaced_path)
-
-    def _decide_on_finished(self, finished: SinkResult, match: Relation, saved: SourceMetadata) -> Action:
-        """Choose the action for a complete output that matches the video and the run's settings.
-
-        Even with `overwrite`, the output is kept unless an older release computed it incorrectly. An interrupted
-        `overwrite` run can therefore resume.
-        """
-        defect = None if self.find_defect is None else self.find_defect(finished.features)
-        if defect and self.overwrite:
-            return Action(Verb.EXTRACT, Message("overwriting: {}", defect), match=match)
-        if defect:
-            return Action.conflict(OutputError(defect, hints=[CONFLICT_HINTS]), match=match)
-        if match.is_at_new_path:
-            return Action(Verb.UPDATE, f"moved from {saved.path}", finished, match=match)
-        if match is Relation.TOUCHED:
-            return Action(Verb.UPDATE, "same content, new modification time", finished, match=match)
-        return Action(Verb.SKIP, ALREADY_EXTRACTED, finished, match=match)
-
-    def _extract_if_name_is_valid(
-        self, reason: str, match: Relation | NameClash | None = None, *, damage: str | None = None
-    ) -> Action:
-        try:
-            self.sink.check_name(self.name, self.provenance, self.extras)
-        except OutputError as error:
-            return Action.conflict(error, damage=damage)
-        return Action(Verb.EXTRACT, reason, match=match, damage=damage)
+        output = stored.open()
+        if output is None:
+            found.absence = "saved in another format, or without predictions or preview"
+        elif self.find_defect is not None and (defect := self.find_defect(output.features)):
+            found.difference = to_message(defect, hints=[CONFLICT_HINTS])
+        else:
+            found.output = output
+            found.lacks_link = lacks_link(stored.metadata.provenance, self.provenance)
 
 
-def _describe_column_conflict(
-    saved: SourceMetadata, source: SourceMetadata, cells: Mapping[str, Any] | None
-) -> str | None:
-    """Return an error message if the table cells that the model has read from the video's row have changed.
-
-    `saved.columns` has hashes of the cells that a user's model read during extraction. `cells` is the current row.
-    """
+def _describe_column_conflict(saved: SourceMetadata, source: SourceMetadata, task: Task | None) -> str | None:
+    """Return an error message if the cells that a user's model has read from the video's table row have changed."""
     changed = []
-    if cells is not None:
-        changed = list_changed_columns(saved.columns, cells)
+    if task is not None:
+        changed = list_changed_columns(saved.columns, add_file_cells(task.video.columns, task.fingerprint.identity))
     # `convert` has no input table, and compares the columns recorded in the original and in the copy.
     elif source.columns not in (None, saved.columns):
         changed = list(source.columns or ())
@@ -585,14 +558,11 @@ def _explain_unreadable(video: Fingerprint) -> Exception:
     return error
 
 
-def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, settings: SettingsCheck) -> Action:
-    """Decide on arrays without metadata, which an interrupted run or the reference tool has written.
+def _inspect_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, settings: SettingsCheck) -> Finding:
+    """Compare arrays without metadata with the run, which needs a `probe`.
 
-    An interrupted run's arrays (`is_native`) are replaced, unless they contradict this run. The reference tool's arrays
-    count as finished if they match this run. Anything else is a conflict.
-
-    The reference tool is v-iashin/video_features. `probe` opens the video to compare it with the arrays. Without a
-    probe, nothing is compared.
+    An interrupted run's arrays (`is_native`) count as absent, unless they contradict this run. The arrays of the
+    reference tool, v-iashin/video_features, count as finished if they match this run. Anything else is an error.
     """
     files = tuple(arrays.output.files)
     cause = f"arrays without metadata have the names of its outputs, such as {display_location(files[0])}"
@@ -606,19 +576,19 @@ def _decide_on_bare_arrays(arrays: BareArrays, probe: VideoProbe | None, setting
             if not arrays.is_native and find_foreign_setting(probe.extractor) is None:
                 other_inputs = describe_other_inputs(settings, probe.extractor, probe.task, probe.source_fps)
                 if other_inputs is not None:
-                    return Action.conflict(OutputError(other_inputs), lacks_metadata=True)
+                    return Finding(error=OutputError(other_inputs), lacks_metadata=True)
             features = arrays.output.load()
             mismatch = find_mismatch(features, probe, is_native=arrays.is_native)
         except VideoFeaturesError as read_error:  # the arrays or the video cannot be read
             if is_access_error(read_error):
-                return Action.conflict(read_error, lacks_metadata=True)
+                return Finding(error=read_error, lacks_metadata=True)
             error = OutputError(read_error, hints=hints) if isinstance(read_error, OutputError) else read_error
         else:
             if not arrays.is_native:  # the reference tool wrote the arrays
                 mismatch = mismatch or find_foreign_setting(probe.extractor)
                 if not mismatch:
-                    return Action(Verb.SKIP, SKIPPED_WITHOUT_METADATA, SinkResult(features, files), lacks_metadata=True)
+                    return Finding(output=SinkResult(features, files), lacks_metadata=True)
             error = OutputError(Message("{} ({})", cause, mismatch), hints=hints)
     if arrays.is_native and mismatch is None:
-        return Action(Verb.EXTRACT, "its outputs were not finished")
-    return Action.conflict(error, lacks_metadata=True)
+        return Finding(absence="its outputs were not finished")
+    return Finding(error=error, lacks_metadata=True)

@@ -98,6 +98,11 @@ def compare_contents(saved: Content, other: Content, *, in_full: bool = True) ->
     return Relation.UNVERIFIED
 
 
+def is_identical(saved: Content, other: Content) -> bool:
+    """Return whether SHA-256 proves two contents equal, so that the results for one file also serve the other."""
+    return saved.sha256 is not None and may_be_same_content(saved, other) and saved.sha256 == other.sha256
+
+
 def _relate_file(saved: SourceMetadata, path: str, *, in_full: bool) -> Relation:
     """Examine a file that `stat` has not shown to be unchanged."""
     try:
