@@ -80,6 +80,17 @@ def test_copy_of_a_folder_with_absolute_paths_uses_the_copied_videos(tmp_path, m
     assert read_column("path") == ["a.mp4", "b.mp4"]
 
 
+def test_name_and_size_do_not_show_that_a_source_has_moved():
+    cut_videos("day1/a")
+    write_full_paths()
+    original = Path("videos/day1/a.mp4")
+    Path("videos/day2/a.mp4").write_bytes(original.read_bytes().replace(b"Lavf", b"Edit"))
+    os.utime("videos/day2/a.mp4", (1e9, 1e9))
+    original.unlink()
+    assert cut_videos("day2/a") == ["done"]
+    assert read_column("caption") == ["day1/a", "day2/a"]
+
+
 def test_clip_is_not_taken_for_its_source_of_the_same_name():
     cut([SegmentRow("videos/day1/a.mp4", 0.1, 0.3, {"id": "a"})], output="clips", progress=False)
     assert read_column("path") == read_column("file_name") == ["a.mp4"]

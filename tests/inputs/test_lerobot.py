@@ -243,6 +243,17 @@ def test_only_features_of_a_renumbered_episode_are_kept() -> None:
     assert read_frames() == {0: [0, 1, 2]}
 
 
+def test_episode_is_not_pruned_while_a_file_that_may_hold_it_is_a_pointer() -> None:
+    write_v2(ROBOT, [2, 3])
+    check_line(EXTRACT)
+    first, second = sorted(ROBOT.rglob("*.mp4"))
+    write_v2(ROBOT, [3])
+    second.unlink()
+    first.write_text("version https://git-lfs.github.com/spec/v1\n")
+    extract_colour(vf.read_list(ROBOT), prune=True)
+    assert read_frames()[1] == [0, 1, 2]
+
+
 def test_episodes_of_another_dataset_are_not_pruned(caplog: pytest.LogCaptureFixture) -> None:
     write_v2(Path("other"), [2, 3])
     extract_colour(vf.read_list("other")[1:])

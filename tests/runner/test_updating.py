@@ -746,6 +746,17 @@ def test_prune_follows_a_project_that_has_moved() -> None:
     assert listed("new/out") == {"new/v/a.avi": 1}
 
 
+@pytest.mark.parametrize("folder", ["old", "new"])
+@pytest.mark.parametrize("content", [b"RIFF", b"version https://git-lfs.github.com/spec/v1\n"], ids=["cut", "pointer"])
+def test_prune_keeps_the_features_of_a_damaged_video(folder: str, content: bytes) -> None:
+    write(old__v__a=1, old__v__b=2)
+    extract_colour("old/v", output="old/out")
+    Path("old").rename(folder)
+    write_file(f"{folder}/v/b.avi", content)
+    extract_colour(f"{folder}/v", output=f"{folder}/out", prune=True)
+    assert sorted(listed(f"{folder}/out").values()) == [1, 2]
+
+
 def test_prune_follows_a_folder_that_was_copied_and_deleted(embedded: list[int]) -> None:
     write(v__x__a=1, v__b=2, v__c=3)
     extract_colour(recursive=True)

@@ -13,7 +13,7 @@ from ..media import Identity, identify
 from ..media.identification.fingerprint import Fingerprint
 from ..media.sources.source_paths import source_exists
 from ..outputs.readers.index import describe_paths
-from ..outputs.readers.videos.relation import Relation, compare_contents, relate
+from ..outputs.readers.videos.relation import Relation, compare_contents, is_identical, relate
 from ..outputs.source_metadata import SourceMetadata
 from ..storage.journal import WrittenFile
 from ..storage.paths.locations import canonical_location, is_remote
@@ -175,7 +175,8 @@ class ClipSources:
             if not may_be_copied:
                 return source, ""
             if entry.source_folder:  # the original's folder was found beside its copy
-                return self._find_copy(entry, namesakes) or source, ""
+                copies = [one for one in namesakes if is_identical(entry.describe_source(), self._fingerprints[one])]
+                return (copies[0] if len(copies) == 1 else source), ""
             # A legacy journal has full paths, which in a copied project lead to the original's videos.
             try:
                 entry = replace(entry, source_digest=Fingerprint(identify(source)).sample_digest)
@@ -183,26 +184,12 @@ class ClipSources:
                 log.debug("Not comparing %s with the sources of this run: %s", source, error)
                 return source, ""
         # The source has moved if exactly one source of the run has the same file name and content.
-        matches = [other for other in namesakes if self._has_content(other, entry)]
+        saved = entry.describe_source()
+        relations = {other: compare_contents(saved, self._fingerprints[other], in_full=False) for other in namesakes}
+        matches = [other for other, relation in relations.items() if relation is Relation.SAME]
         if len(matches) > 1:
             matches = self._select_by_folders(matches, entry.source)
         return (matches[0], "") if len(matches) == 1 else (source, folder_hash)
-
-    def _find_copy(self, entry: FileEntry, sources: Iterable[str]) -> str | None:
-        """Return the only one of these sources that has the SHA-256 of an entry's source."""
-        sha256 = entry.describe_source().sha256
-        if sha256 is None:
-            return None
-        candidates = (source for source in sources if self._has_content(source, entry))
-        copies = [source for source in candidates if self._fingerprints[source].sha256 == sha256]
-        return copies[0] if len(copies) == 1 else None
-
-    def _has_content(self, source: str, entry: FileEntry) -> bool:
-        if entry.source_digest is not None:
-            return self.get_digest(source) == entry.source_digest
-        if entry.source_folder:  # its own file may still exist, so name and size prove too little
-            return bool(self._fingerprints[source].modified_ns == entry.inputs[SOURCE_VERSION][1])
-        return True
 
     def _select_by_folders(self, sources: Sequence[str], old_path: str) -> list[str]:
         """Return the sources whose paths have the longest ending in common with `old_path`."""

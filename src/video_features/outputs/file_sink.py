@@ -14,7 +14,6 @@ import numpy as np
 
 from ..errors import DamagedError, OutputError, format_exception, is_access_error
 from ..media import Frame
-from ..media.identification.fingerprint import may_be_same_content
 from ..messages import Hint, either
 from ..results import Features, LazyArrays, LazyFeatures
 from ..results.predictions import dump_predictions
@@ -48,6 +47,7 @@ from .readers.caching.catalog_entry import CatalogEntry
 from .readers.layouts.array_files import check_not_replaced, get_lazy_array, load_array_files
 from .readers.layouts.reference_outputs import NATIVE_ONLY_KEYS, find_bare_arrays
 from .readers.layouts.sidecar_outputs import SidecarOutput, read_sidecar
+from .readers.videos.relation import Relation, compare_contents
 from .source_metadata import SourceMetadata
 
 if TYPE_CHECKING:
@@ -210,7 +210,7 @@ class FileSink:
         Raises OutputError if the letter case differs and the previous output belongs to a different video.
         """
         stored_paths = self._keep_spelling(paths, previous)
-        if stored_paths != paths and not may_be_same_content(previous.source, source):
+        if stored_paths != paths and not _may_be_respelled(previous.source, source):
             raise OutputError(
                 f"its output name differs only in letter case from the output name of {previous.source.path}",
                 hints=["give each video an id (a CSV with the columns path and id)"],
@@ -490,3 +490,10 @@ class FileStaging(Staging):
     def _create_path(self) -> Path:
         self._paths.append(self._new_path())
         return self._paths[-1]
+
+
+def _may_be_respelled(saved: SourceMetadata, source: SourceMetadata) -> bool:
+    """Return whether a video has the recorded content. Without evidence, its path may differ only in letter case."""
+    relation = compare_contents(saved, source, in_full=False)
+    has_same_path = fold_name(saved.path) == fold_name(source.path)
+    return relation is Relation.SAME or (relation is Relation.UNVERIFIED and has_same_path)

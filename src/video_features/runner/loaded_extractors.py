@@ -15,6 +15,7 @@ from ..errors import SettingsError
 from ..extraction import ExtractorCore
 from ..messages import Hint, Message, Setting, either
 from ..models.extractor import Extractor, LoadArguments, get_load_arguments, load_core
+from ..outputs.comparison.differences import diff
 from ..runtimes.devices import choose_device
 from ..settings import FeatureSettings
 from ..settings.parsing import coerce, get_model_name, get_setting_names
@@ -65,8 +66,7 @@ class LoadedExtractor:
 
         Raises SettingsError if the two extractors would compute different features.
         """
-        # The fingerprint is a hash of the settings, checkpoints and segment table.
-        if self.arguments.fingerprint != built.provenance().get_fingerprint():
+        if diff(self.extractor.provenance(), built.provenance()):
             if built.segmenter is None:  # no shot detector or speech model can be the cause
                 raise SettingsError(
                     f"the checkpoint or the segment table of {built.name} has changed since it was loaded",

@@ -108,7 +108,6 @@ class Project:
         self.random = random.Random(seed)
         self.irreplaceable = {}  # the embeddings of deleted and damaged videos, by name
         self.problems = []
-        self.has_moved = False
         Path("mine.yaml").write_text(RECIPE)
         Path("v").mkdir()
         for name in NAMES:
@@ -152,8 +151,7 @@ class Project:
         ]
         if self.random.random() < 0.1:
             words.append("--prune")
-            # At a new path, a damaged file is another video, and the recorded one is gone.
-            spared = set() if self.has_moved else {path.stem for path in Path("v").iterdir()}
+            spared = {path.stem for path in Path("v").iterdir()}
             self.irreplaceable = {name: one for name, one in self.irreplaceable.items() if name in spared}
         return words
 
@@ -163,7 +161,6 @@ class Project:
         os.chdir(target.parent)
         Path(target.name.removesuffix("-moved")).rename(target)
         os.chdir(target)
-        self.has_moved = True
         assert self.count_left() == before
 
     def count_left(self):

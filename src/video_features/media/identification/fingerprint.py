@@ -28,13 +28,6 @@ class Content(FileFacts, Protocol):
     def sha256(self) -> str | None: ...
 
 
-def may_be_same_content(saved: Content, current: Content) -> bool:
-    """Return False if the file sizes or the sample digests differ. This reads only three small blocks of the file."""
-    if saved.size_bytes is None or saved.size_bytes != current.size_bytes:
-        return False
-    return saved.sample_digest is None or current.sample_digest in (None, saved.sample_digest)
-
-
 def reads_most_of_file(
     settings: Mapping[str, Any], size_bytes: int | None, seconds_read: float | None, duration: float | None
 ) -> bool:

@@ -4,13 +4,13 @@ from collections.abc import Container
 from typing import NamedTuple
 
 from ...model_info.trained_inputs import get_effective_settings
-from ..provenance import Provenance
+from ..provenance import OutputMetadata, Provenance
 from ..readers.caching.catalog_entry import CatalogEntry
 from ..verdict_log import VerdictLog
 from .decoding import DecodingChange, OpenVideo
 from .differences import Difference, diff
 from .final_clips import TAIL, has_same_final_clips
-from .policies import Policy
+from .policies import DUPLICATE, Policy
 
 
 def find_conflicts(
@@ -85,3 +85,12 @@ class Comparer:
         if has_same_final_clips(entry, self.wanted):
             return self._ineffective[key] | {TAIL}
         return self._ineffective[key]
+
+
+def is_one_kind(first: OutputMetadata, other: OutputMetadata) -> bool:
+    """Return whether the metadata shows that two outputs of one video have the same values."""
+    for wanted, saved in ((first, other), (other, first)):  # the comparison is not symmetric
+        comparer = Comparer(wanted.provenance, DUPLICATE, VerdictLog(None))
+        if comparer.find_conflict(CatalogEntry.from_metadata(0, "", saved)) is None:
+            return True
+    return False

@@ -10,11 +10,11 @@ from typing import Any, NamedTuple
 from ...model_info.trained_inputs import AUTO_STEP
 from ...results.vectors import SHOTS, SPEECH
 from ...settings.shared import Effect, get_effect
-from ...storage.file_versions import is_unchanged
 from ..code_versions import agree_across_schemes, list_equivalent_settings, signatures_agree
 from ..legacy_revisions import RECORDING_CHANGES
 from ..metadata_format import get_former_defaults
-from ..provenance import OutputMetadata, Provenance
+from ..provenance import OutputMetadata, Provenance, WeightsMetadata
+from ..readers.videos.relation import is_same_video
 from ..stored_texts import ContentKind, WeightsName, get_content_kind
 
 # The names of the differences that are no settings.
@@ -64,6 +64,15 @@ def diff(first: Provenance, other: Provenance, own_names: Container[str] = ()) -
         differences.append(Difference(FAST, True, False, Effect.FAST))
     differences += _diff_behavior(first, other, {difference.effect for difference in differences})
     return [difference for difference in differences if difference.effect is not Effect.NONE]
+
+
+def diff_weights(first: Mapping[str, WeightsMetadata], other: Mapping[str, WeightsMetadata]) -> list[Difference]:
+    """Compare the checkpoints that two values of `Provenance.weights` both have."""
+    return [
+        Difference(str(WeightsName(key)), first[key].compared_sha256, other[key].compared_sha256, Effect.SPACE)
+        for key in first.keys() & other.keys()
+        if first[key].compared_sha256 != other[key].compared_sha256
+    ]
 
 
 def diff_loaded_tensors(first: Mapping[str, str], other: Mapping[str, str]) -> list[Difference]:
@@ -165,7 +174,7 @@ def get_identifying_values(provenance: Provenance) -> dict[str, Any]:
 def get_kind(provenance: Provenance, allowed: Container[Effect] = ()) -> str:
     """Return a key for grouping: it is equal if the settings and weights differ only by the `allowed` effects.
 
-    Unlike `Comparer`, it looks at no video, so two keys may still stand for one kind of value.
+    It looks at no video, so two keys may still stand for one kind of value. Only `Comparer` can tell.
     """
     kept = {}
     for name, value in get_identifying_values(provenance).items():
@@ -195,6 +204,4 @@ def has_same_values(first: OutputMetadata, other: OutputMetadata) -> bool:
         return False
     if first.shapes != other.shapes or not one.has_segment(two.segment) or one.columns != two.columns:
         return False
-    if one.sha256 is not None and two.sha256 is not None:
-        return one.sha256 == two.sha256
-    return is_unchanged(one, two) and not set(one.known_paths).isdisjoint(two.known_paths)
+    return is_same_video(one, two)

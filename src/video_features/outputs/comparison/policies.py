@@ -9,8 +9,10 @@ type Policy = frozenset[Effect]
 
 # A saved output stands in for the one that a run would compute.
 REUSE: Policy = frozenset()
+# Two outputs of one video hold the same features and predictions, so a reader lists only one.
+DUPLICATE: Policy = frozenset({Effect.FAST, Effect.ASSUMED})
 # Two outputs of one video hold the same features, so a reader may take either.
-INTERCHANGE: Policy = frozenset({Effect.FAST, Effect.PREDICTIONS, Effect.ASSUMED})
+INTERCHANGE: Policy = DUPLICATE | {Effect.PREDICTIONS}
 # A run adds videos to a model's folder. A recipe's files have all videos of that folder.
 ADD_TO_FOLDER: Policy = frozenset({Effect.FAST, Effect.PREDICTIONS, Effect.SOURCE, Effect.REGION})
 # A metric compares the distributions of two sets, so their time steps must be chosen alike.

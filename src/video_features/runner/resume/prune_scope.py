@@ -16,7 +16,7 @@ from ...media.archives.archive import open_archive
 from ...media.file_kinds import IMAGE_SUFFIXES
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.name_origins import get_relative_location
-from ...outputs.readers.videos.relation import get_fingerprint, relate
+from ...outputs.readers.videos.relation import Relation, get_fingerprint, relate
 from ...outputs.readers.videos.saved_videos import SavedSource, SavedVideo, split_path
 from ...outputs.source_metadata import SourceMetadata
 from ...settings import RunSettings
@@ -32,7 +32,7 @@ MIN_VIDEOS_ON_A_DISK = 20
 PathParts = tuple[str, ...]
 
 
-def is_file_gone(source: SavedSource) -> bool:
+def _is_file_gone(source: SavedSource) -> bool:
     """Return whether a file is missing or replaced. Each call checks the file system again."""
     if not source.metadata.is_local:
         return False
@@ -44,13 +44,13 @@ def is_file_gone(source: SavedSource) -> bool:
     if relation.has_same_content:
         # On a case-insensitive file system, the old path still opens a file whose name has only changed case.
         return source.is_former and StoredSpellings().get(source.path) != source.path
+    # In a project that has moved, a damaged, edited or unreadable file is still the video, as it is for a run.
+    place = get_relative_location(source.outputs[0])
+    if place is not None and place != source.path and not source.is_former:
+        in_place = relate(source.metadata, place, in_full=False)
+        if in_place is not Relation.MISSING and not in_place.has_same_content:
+            return False
     return relation.is_gone
-
-
-def has_left_its_folder(source: SavedSource) -> bool:
-    """Return whether a file is gone from a folder that still has files, so that no unmounted disk can explain it."""
-    folder = Path(get_holding_file(source.path)).parent
-    return is_file_gone(source) and not _is_empty(folder)
 
 
 class PruneScope:
@@ -73,7 +73,7 @@ class PruneScope:
     def is_gone(self, source: SavedSource) -> bool:
         """Return whether a file is missing from a place that the run scans. Each call checks the file system again."""
         is_member = split_member_path(source.path) is not None
-        return is_file_gone(source) and self.covers(source, is_member=is_member)
+        return _is_file_gone(source) and self.covers(source, is_member=is_member)
 
     def covers(self, source: SavedSource, *, is_member: bool = False) -> bool:
         """Return whether the run's scan covers the place where a recorded file was, and its disk is mounted."""

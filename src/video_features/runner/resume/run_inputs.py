@@ -135,6 +135,4 @@ def _can_be_opened(path: str, output: SavedOutput) -> bool:
 def _has_content(task: Task, source: SourceMetadata) -> bool:
     if task.identity is None or task.error is not None:
         return False
-    if not task.is_local:
-        return task.identity.address == source.path and task.identity.size_bytes == source.size_bytes
     return relate(source, task.identity.address, task.fingerprint, in_full=False).has_same_content

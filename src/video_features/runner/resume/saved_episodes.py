@@ -12,7 +12,8 @@ from pathlib import Path, PurePath
 from ...errors import VideoFeaturesError, escape_unprintable, pluralize
 from ...inputs.tables.episode_lengths import Episode
 from ...inputs.tables.lerobot import EpisodeCells, EpisodeSelector, list_all_episodes
-from ...media.identification.fingerprint import may_be_same_content
+from ...media.checks.placeholders import describe_pointer_file
+from ...media.identification.fingerprint import Fingerprint
 from ...media.sources.lerobot_info import guess_dataset, is_dataset
 from ...media.video_spec import Video
 from ...messages import Hint, Message
@@ -20,7 +21,7 @@ from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.caching.catalog_entry import get_segment_key
 from ...outputs.readers.index import OutputIndex
 from ...outputs.readers.videos.name_origins import may_have_default_name
-from ...outputs.readers.videos.relation import get_fingerprint
+from ...outputs.readers.videos.relation import get_fingerprint, relate
 from ...outputs.readers.videos.saved_videos import SavedSource
 from ...settings import RunSettings
 from ...storage.paths.locations import absolute_path, is_remote
@@ -79,7 +80,7 @@ class SurplusOutputs:
         self._roots = {*datasets, *map(os.path.realpath, datasets)}
         local = [dataset for dataset in datasets if not is_remote(dataset)]
         self._scope = PruneScope(index, local, replace(run, pattern=None, recursive=True))
-        self._get_fingerprint = cache(get_fingerprint)
+        self._get_fingerprint = cache(_get_episode_fingerprint)
         self._resolve_folder = cache(os.path.realpath)
         self._episodes: list[Episode] = []
         self._names_by_root: dict[str | None, set[str]] = {}
@@ -103,8 +104,8 @@ class SurplusOutputs:
             if not self._covers(source) or not selector.select(_get_path_in_dataset(source), _parse_camera(output)):
                 continue
             outputs_by_copy = [
-                [own for own in saved.get(name, []) if may_be_same_content(own.metadata.source, source.metadata)]
-                for name in self._list_new_names(source)
+                [own for own in saved.get(name, []) if relate(own.metadata.source, video).has_same_content]
+                for name, video in self._iter_possible_copies(source)
             ]
             removal = Removal(replace(source, outputs=[output]), gone=source, is_episode=True)
             add_replaceable_outputs(removal, outputs_by_copy, is_renamed=False)
@@ -174,14 +175,19 @@ class SurplusOutputs:
         folders = (absolute_path(self._run.input_root) / output.name).parents
         return next((folder for folder in map(self._resolve_folder, folders) if folder in self._roots), None)
 
-    def _list_new_names(self, source: SavedSource) -> Iterator[str]:
-        """Yield the IDs of the episodes that start at the same time as `source`, in a file with the same content."""
+    def _iter_possible_copies(self, source: SavedSource) -> Iterator[tuple[str, str]]:
+        """Yield the ID and file of each episode that starts when `source` does, and may have its content."""
         start = 0.0 if source.metadata.segment is None else float(source.metadata.segment.start)
         for row, video, _ in self._episodes:
             if abs((row.cells["start_seconds"] or 0) - start) < MAX_START_ERROR_SECONDS:
-                file = self._get_fingerprint(video)
-                if file is not None and may_be_same_content(source.metadata, file):
-                    yield row.cells["id"]
+                relation = relate(source.metadata, video, self._get_fingerprint(video), in_full=False)
+                if not relation.is_gone:
+                    yield row.cells["id"], video
+
+
+def _get_episode_fingerprint(video: str) -> Fingerprint | None:
+    """A Git LFS pointer has no fingerprint, because it says nothing about the video's content."""
+    return None if describe_pointer_file(Path(video)) else get_fingerprint(video)
 
 
 def _get_path_in_dataset(source: SavedSource) -> str:

@@ -12,11 +12,11 @@ Only proof makes a video REPLACED or MISSING, so no output is removed or left ou
 import logging
 import os
 from enum import Enum, auto
-from pathlib import Path
+from pathlib import Path, PureWindowsPath
 
 from ....errors import MediaError, is_access_error, redact_location
 from ....media.checks.placeholders import describe_pointer_file
-from ....media.identification.fingerprint import Content, Fingerprint, may_be_same_content
+from ....media.identification.fingerprint import Content, Fingerprint
 from ....media.identification.identity import identify
 from ....media.sources.source_paths import stat_source
 from ....storage.file_versions import is_unchanged, is_unchanged_at, may_have_kept_time
@@ -86,7 +86,7 @@ def compare_contents(saved: Content, other: Content, *, in_full: bool = True) ->
     """
     if saved.size_bytes is None:
         return Relation.UNVERIFIED
-    if not may_be_same_content(saved, other):
+    if not _may_be_same_content(saved, other):
         return Relation.REPLACED
     if in_full and saved.sha256 is not None and other.sha256 is not None:
         return Relation.SAME if saved.sha256 == other.sha256 else Relation.REPLACED
@@ -100,7 +100,30 @@ def compare_contents(saved: Content, other: Content, *, in_full: bool = True) ->
 
 def is_identical(saved: Content, other: Content) -> bool:
     """Return whether SHA-256 proves two contents equal, so that the results for one file also serve the other."""
-    return saved.sha256 is not None and may_be_same_content(saved, other) and saved.sha256 == other.sha256
+    return saved.sha256 is not None and _may_be_same_content(saved, other) and saved.sha256 == other.sha256
+
+
+def is_same_video(first: SourceMetadata, second: SourceMetadata) -> bool:
+    """Return whether two records describe one video. Without SHA-256, they must share a size, a time and a path."""
+    if first.sha256 is not None and second.sha256 is not None:
+        return is_identical(first, second)
+    return is_unchanged(first, second) and not set(first.known_paths).isdisjoint(second.known_paths)
+
+
+def may_be_moved(first: SourceMetadata, second: SourceMetadata) -> bool:
+    """Given two missing files with the same content, return whether they may have been one file, and not copies.
+
+    A rename keeps the modification time, and a move keeps the file name.
+    """
+    names = {PureWindowsPath(record.path).name for record in (first, second)}  # this splits at both kinds of slash
+    return is_unchanged(first, second) or len(names) == 1
+
+
+def _may_be_same_content(saved: Content, current: Content) -> bool:
+    """Return False if the file sizes or the sample digests differ. This reads only three small blocks of the file."""
+    if saved.size_bytes is None or saved.size_bytes != current.size_bytes:
+        return False
+    return saved.sample_digest is None or current.sample_digest in (None, saved.sample_digest)
 
 
 def _relate_file(saved: SourceMetadata, path: str, *, in_full: bool) -> Relation:
@@ -110,7 +133,7 @@ def _relate_file(saved: SourceMetadata, path: str, *, in_full: bool) -> Relation
         file = Fingerprint(identify(path))
         if file.size_bytes == saved.size_bytes and is_unchanged(saved, file):  # a folder of frames
             return Relation.SAME
-        if in_full and saved.sha256 is not None and may_be_same_content(saved, file):
+        if in_full and saved.sha256 is not None and _may_be_same_content(saved, file):
             _use_cached_sha256(file)
     except (OSError, ValueError, MediaError) as error:
         may_be_in_damaged_archive = isinstance(error, MediaError) and split_member_path(path) is not None

@@ -21,7 +21,8 @@ from ....settings.shared import Effect, get_effect
 from ....storage.file_versions import is_unchanged, is_unchanged_at
 from ....storage.paths.locations import is_http_url, is_remote
 from ....storage.paths.spellings import StoredSpellings, fold_name
-from ...comparison.differences import diff, get_kind
+from ...comparison.comparer import is_one_kind
+from ...comparison.differences import diff
 from ...file_names import get_model_folder
 from ...legacy_fingerprints import LegacyFingerprints
 from ...provenance import OWN_CODE_RUNTIME
@@ -35,7 +36,7 @@ from .name_origins import (
     may_have_default_name,
     resembles_file_name,
 )
-from .relation import Relation, compare_contents, relate
+from .relation import Relation, compare_contents, may_be_moved, relate
 
 _SELECTING_EFFECTS = (Effect.REGION, Effect.SOURCE)  # under two IDs, they make two items of one video
 
@@ -81,12 +82,8 @@ class SavedVideo:
 
     @property
     def former_copies(self) -> list[SavedOutput]:
-        """The `former_outputs` that have the same settings as a current output."""
-        return [
-            former
-            for former in self.former_outputs
-            if any(_get_output_kind(former) == _get_output_kind(output) for output in self.all_outputs)
-        ]
+        """The `former_outputs` that have the same values as a current output."""
+        return [old for old in self.former_outputs if any(_is_one_kind(old, output) for output in self.all_outputs)]
 
     @property
     def former_paths(self) -> list[str]:
@@ -534,23 +531,19 @@ def _find_second_name(video: SavedVideo, source: SavedSource, output: SavedOutpu
 
 def _supersedes(newer: SavedOutput, older: SavedOutput) -> bool:
     """Return whether an output from after a rename hides an output from before it."""
-    if _get_file_kind(newer) == _get_file_kind(older):
-        return True
+    if _is_one_kind(newer, older):
+        return newer.suffix == older.suffix
     # With a segment table, a renamed video is extracted without `overwrite`, so the user may want both outputs.
     return newer.metadata.source.segments is None and _outdates(newer, older)
 
 
 def drop_copies(outputs: Sequence[SavedOutput]) -> list[SavedOutput]:
     """Remove redundant outputs of one video. If outputs differ only in their format or name, keep the first."""
-    kinds: dict[Hashable, SavedOutput] = {}
+    kept: list[SavedOutput] = []
     for output in outputs:
-        kinds.setdefault(_get_output_kind(output) if output.stored_metadata else output, output)
-    return list(kinds.values())
-
-
-def _get_file_kind(output: SavedOutput) -> Hashable:
-    """Return a key that is equal for outputs with the same values in the same format."""
-    return _get_output_kind(output), output.suffix
+        if not any(_is_one_kind(other, output) for other in kept):
+            kept.append(output)
+    return kept
 
 
 def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
@@ -564,8 +557,8 @@ def can_replace(output: SavedOutput, other: SavedOutput) -> bool:
 
 
 def _outdates(newer: SavedOutput, older: SavedOutput) -> bool:
-    """Return whether `newer` has other settings, and would have replaced `older` if the video had kept its name."""
-    if _get_output_kind(newer) == _get_output_kind(older) or _get_destination(newer) != _get_destination(older):
+    """Return whether `newer`, which has other values, would have replaced `older` if the video had kept its name."""
+    if _get_destination(newer) != _get_destination(older):
         return False
     given_id = find_given_id(older)
     return resembles_file_name(newer) if given_id is None else given_id == find_given_id(newer)
@@ -577,8 +570,10 @@ def _get_destination(output: SavedOutput) -> Hashable:
     return find_output_root(output), get_model_folder(output.metadata.provenance), dataset
 
 
-def _get_output_kind(output: SavedOutput) -> str:
-    return get_kind(output.metadata.provenance)
+def _is_one_kind(first: SavedOutput, other: SavedOutput) -> bool:
+    if first.stored_metadata is None or other.stored_metadata is None or first.model_label != other.model_label:
+        return False
+    return is_one_kind(first.stored_metadata, other.stored_metadata)
 
 
 def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSource]:
@@ -593,7 +588,7 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
         current = group[0]  # prefer a source that exists, and then the source that has moved most often
         by_segment: dict[tuple[Segment | None, str], SavedSource] = {}
         for source in group:
-            if current.is_gone and _may_be_two_files(source.metadata, current.metadata):
+            if current.is_gone and not may_be_moved(source.metadata, current.metadata):
                 continue
             # The first source of each time range, in the order above, supersedes the others.
             successor = by_segment.setdefault((source.metadata.segment, source.row_name), source)
@@ -603,15 +598,6 @@ def _follow_moves(sources: Sequence[SavedSource]) -> dict[SavedSource, SavedSour
                 source.path, source.is_missing, source.relation = current.path, current.is_missing, current.relation
                 source.replaced_copy = current.replaced_copy
     return successors
-
-
-def _may_be_two_files(first: SourceMetadata, second: SourceMetadata) -> bool:
-    """Return whether two missing files with the same content were probably separate copies.
-
-    A rename keeps the modification time, and a move keeps the file name. If both differ, the file was probably neither
-    renamed nor moved.
-    """
-    return first.modified_ns != second.modified_ns and split_path(first.path)[-1] != split_path(second.path)[-1]
 
 
 def _link_sources(sources: Sequence[SavedSource]) -> dict[SavedSource, list[SavedSource]]:
