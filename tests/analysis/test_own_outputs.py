@@ -7,6 +7,7 @@ import pytest
 
 import video_features as vf
 from support.models.fixed_results import extract_results, timed
+from support.running import run_cli
 from support.warning_lists import assert_warnings, get_warnings
 from video_features.analysis.search.folder_items import FolderItems
 from video_features.analysis.search.search_index import IndexEntry, IndexSnapshot
@@ -50,6 +51,19 @@ def test_integer_vector_is_preferred_to_a_single_float(tmp_path, caplog):
     assert "all videos are kept" in caplog.text
     assert search_scores(tmp_path, key="level") == [1, 1]
     assert "only its sign" in caplog.text
+
+
+def test_search_does_not_offer_a_model_without_embeddings(tmp_path):
+    extract_results([{"level": 0.5}, {"level": 0.7}], tmp_path, feature="loudness")
+    extract_results([[[1.0, 0]], [[3.0, 4]]], tmp_path)
+    assert search_scores(tmp_path) == [1, 0.6]
+    assert search_scores(tmp_path, feature="loudness") == [1, 1]
+
+
+@pytest.mark.parametrize("options", [[], ["--labels", "labels.csv"]])
+def test_classify_refuses_a_second_output_folder(folder, options):
+    result = run_cli("classify", "first", folder, *options)
+    assert result.exit_code == 2 and "give their common parent folder" in result.output
 
 
 def test_search_averages_arrays_of_different_lengths(tmp_path):

@@ -194,6 +194,7 @@ def test_s3d_keys_map_to_torchvision_keys_in_order() -> None:
     [
         ("s3d", {"stack_size": 12}, "s3d needs a stack_size of at least 13, got 12"),
         ("i3d", {"streams": "rgb", "stack_size": 9}, "i3d needs a stack_size of at least 10, got 9"),
+        ("i3d", {"stack_size": 1}, 'for one embedding per frame, use every="1f" instead'),
         ("i3d", {"weights": "a.pt"}, "several models; give a file for each, weights.rgb, weights.flow"),
         ("i3d", {"resize": "340x200"}, 'resize="340x200": smaller than the crop of 224x224 pixels'),
         ("i3d", {"flow_type": "rafd"}, "unknown flow_type 'rafd': did you mean raft?"),

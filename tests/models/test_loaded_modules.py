@@ -11,7 +11,7 @@ import torch
 
 from support.media.media_files import gray_frames, write_video
 from support.running import extract_all, extract_refused
-from video_features import SettingsError, WeightsError, load, load_features, search, stack_features
+from video_features import SettingsError, WeightsError, load, load_features, plan, search, stack_features, status
 from video_features.models.base import VideoModel
 
 RED = np.broadcast_to(np.uint8([255, 0, 0]), (2, 8, 8, 3))
@@ -152,6 +152,13 @@ def test_replaced_checkpoint_is_a_conflict(project, isolate, output_format):
         assert "other weights" in extract_refused(video, "tuned.py", assume_unchanged=True, **settings)
     assert extract_tuned(["a.mp4", "b.mp4"], overwrite=True, **settings) == ["done", "done"]
     assert [load_features("out", video=name).embeddings.tolist() for name in "ab"] == [[[2, 2]]] * 2
+
+
+def test_dry_run_and_status_say_that_they_do_not_compare_the_weights(project, caplog):
+    extract_tuned("a.mp4")
+    list(plan("a.mp4", "tuned.py", output="out"))
+    assert "tuned: a dry run cannot compare these weights" in caplog.text
+    assert "were not compared" in status("out")[0].notes[0]
 
 
 @pytest.mark.parametrize("isolate", ISOLATION)

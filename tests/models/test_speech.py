@@ -256,6 +256,7 @@ def test_change_of_language_without_a_pause_is_reported(
 ) -> None:
     speech = transcribe(Recording().say(*SENTENCES[:2], pause=0).say(*FRENCH[:2], language="fr", pause=0))
     assert {"participant", "numéro"} <= set(get_words(speech)) and "is unclear" in caplog.text
+    assert "recording.wav: the language at" in caplog.text
 
 
 def test_unclear_second_language_is_reported(

@@ -6,7 +6,9 @@ import pytest
 
 from support.outputs import legacy_outputs
 from video_features.media.timeline.segments import make_segment
+from video_features.outputs.comparison.comparer import is_one_kind
 from video_features.outputs.comparison.differences import diff
+from video_features.outputs.comparison.explain import explain_conflict
 from video_features.outputs.provenance import OutputMetadata, Provenance, WeightsMetadata
 from video_features.outputs.readers.videos.relation import Relation
 from video_features.outputs.source_metadata import SourceMetadata
@@ -63,3 +65,20 @@ def test_segment_is_stored_in_seconds() -> None:
     stored = source.as_json()
     assert stored["segment"] == {"start_seconds": 0.1, "end_seconds": 2.5}
     assert SourceMetadata.from_json(json.loads(json.dumps(stored))) == source
+
+
+def describe_i3d(fps: float = 25.0, **settings: object) -> OutputMetadata:
+    return OutputMetadata(Provenance("i3d", settings, {}, {}), SourceMetadata("/a.mp4", fps=fps), {"rgb": [1, 1024]})
+
+
+@pytest.mark.parametrize(("fps", "expected"), [(25.0, True), (50.0, False)])
+def test_outputs_are_one_kind_if_their_settings_choose_the_same_frames(fps: float, expected: bool) -> None:
+    """I3D was trained at 25 fps."""
+    assert is_one_kind(describe_i3d(fps, frame_step="auto"), describe_i3d(fps, frame_step=None)) is expected
+
+
+@pytest.mark.parametrize(("extraction_fps", "expected"), [(None, "was auto and is 1"), (5, "was auto and is not set")])
+def test_every_frame_is_reported_as_a_step_of_one(extraction_fps: int | None, expected: str) -> None:
+    stored = describe_i3d(frame_step="auto")
+    current = describe_i3d(frame_step=None, extraction_fps=extraction_fps).provenance
+    assert f"frame_step {expected}" in explain_conflict(diff(stored.provenance, current), stored, current)

@@ -14,6 +14,8 @@ from typing import Any, Final
 from .feature_traits import get_traits
 
 AUTO_STEP: Final = "auto"
+# With any of these settings, `frame_step="auto"` is off.
+FRAME_CHOOSING_SETTINGS = ("extraction_fps", "extraction_total", "steps", "window")
 MAX_DROPPED_SHARE = Fraction(1, 5)  # of a video, with tail="auto"
 RATE_TOLERANCE = Fraction(1, 20)  # 29.97 fps counts as 30, and so does the average rate of a phone's video
 

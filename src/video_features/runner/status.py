@@ -330,6 +330,8 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool, is_lates
         report.notes.append(f"{location}: an older release may have computed it incorrectly, and the video is missing")
     if is_latest:
         _count_other_kinds(report, rerun)
+        if any(saved.loaded_tensors for saved in index.listing.kinds.get(logged.model_label, ())):
+            report.notes.append("the weights that load_model loads were not compared; a run compares them")
     report.is_total_known &= group.is_total_known(report.videos + num_missing)
     # It is unknown which videos an unreadable shard holds, so report the shard itself.
     if isinstance(sink, DatasetSink):

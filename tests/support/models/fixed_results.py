@@ -12,11 +12,11 @@ def timed(**arrays):
     return {**arrays, "start_seconds": starts, "end_seconds": starts + 1}
 
 
-def extract_results(results, output, *, count=None, **settings):
-    """Save `results[k]` as the feature `mine` of the video `v{k}`, for the first `count` videos."""
+def extract_results(results, output, *, count=None, feature="mine", **settings):
+    """Save `results[k]` as a feature of the video `v{k}`, for the first `count` videos."""
 
     class Mine(VideoModel):
-        name = "mine"
+        name = feature
 
         def read(self, video):
             return int(video.get_frames_at([0]).max())

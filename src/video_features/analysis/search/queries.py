@@ -45,7 +45,7 @@ from ...messages import Hint, Message, either, name_choices, shell_quote, to_mes
 from ...model_info.feature_traits import get_traits
 from ...models.custom.base import FeatureRef
 from ...models.registry import family, is_restorable
-from ...outputs.comparison.differences import diff, diff_loaded_tensors
+from ...outputs.comparison.differences import diff, diff_loaded_tensors, diff_weights
 from ...outputs.comparison.explain import format_values
 from ...outputs.comparison.one_kind import check_one_kind
 from ...outputs.readers.feature_set import (
@@ -179,6 +179,9 @@ def select_embeddings(
         usable_groups = [group for group in usable_groups if not _uses_embed_texts(group.first)] or usable_groups
     if TextQuery in map(type, queries):
         usable_groups = [group for group in usable_groups if not _is_found_only_by_words(group.first, model)]
+    else:  # a model that saves only scores or boxes is searched only if it is chosen, or if there is no other
+        with_embeddings = {group.first.model for group in usable_groups if group.first.has_embeddings}
+        usable_groups = [group for group in usable_groups if group.first.model in with_embeddings] or usable_groups
     if len(usable_groups) == 1:
         items.index.check_no_choice(usable_groups[0].first.model)
         space = usable_groups[0].with_example(check_one_kind(usable_groups[0].outputs, items.index.name))
@@ -536,8 +539,7 @@ def _check_unloaded_model(saved: FeatureItem, model: QueryModel | None) -> None:
     if not recorded:
         return
     extractor = _get_unloaded_extractor(_ModelKey.from_output(saved, model))
-    current = extractor.describe_weights()
-    if any(recorded[key].compared_sha256 != current[key].compared_sha256 for key in recorded.keys() & current.keys()):
+    if diff_weights(recorded, extractor.describe_weights()):
         raise _explain_other_weights(saved)
 
 

@@ -2,6 +2,7 @@
 
 import logging
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any
 
 import click
@@ -173,8 +174,13 @@ def classify(labels: tuple[str, ...], test_labels: tuple[str, ...], as_json: boo
     """
     from ...analysis.classification.classification import format_classification
     from ...analysis.classification.classify import classify as run
+    from ...outputs.run_log import RUNS_FOLDER
 
     extra = click.get_current_context().args  # a shell expands `--labels DIR/*` into several arguments
+    for argument in extra:
+        if Path(argument, RUNS_FOLDER).is_dir():
+            cause = f"{argument} is a second output folder"
+            raise click.UsageError(f"{cause}; to compare the features of several, give their common parent folder")
     if extra and not labels:
         raise click.UsageError(f"unexpected argument {extra[0]}; give labels with --labels")
     options = drop_defaults(options, "neighbors", "folds")

@@ -25,6 +25,7 @@ class AdaptiveExcerpt(AudioExcerpt):
     """
 
     context: Any
+    location: str = ""  # the video, for warnings: a batch may mix several videos
 
 
 class AudioSplitter(Protocol):
@@ -64,12 +65,14 @@ class AdaptiveAudioSampler(AudioSampler):
         track: AudioTrack,
         segment: Segment | None,
         settings: FeatureSettings,
+        location: str,
     ) -> None:
         super().__init__(window, track, segment, settings)
         self.pads_tail = False
         # Neither windows nor time steps have a fixed rate, so report the rate of the spectrogram frames.
         self.fps = Fraction(window.rate, window.frame.step)
         self._splitting = splitting
+        self._location = location
 
     @cached_property
     def _splitter(self) -> AudioSplitter:
@@ -96,4 +99,5 @@ class AdaptiveAudioSampler(AudioSampler):
     def _to_container_time(self, excerpt: AdaptiveExcerpt) -> AdaptiveExcerpt:
         assert self._start_seconds is not None
         origin = self.segment.clamp_start(self._start_seconds)
-        return replace(excerpt, seconds=origin + excerpt.seconds, end_seconds=origin + excerpt.end_seconds)
+        start, end = origin + excerpt.seconds, origin + excerpt.end_seconds
+        return replace(excerpt, seconds=start, end_seconds=end, location=self._location)

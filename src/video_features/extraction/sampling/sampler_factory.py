@@ -141,7 +141,7 @@ class SamplerFactory:
             return self._create_audio_step_sampler(window, segment)
         track = self.source.sound_track(self.options)
         if self.splitting is not None:
-            return AdaptiveAudioSampler(self.splitting, window, track, segment, self.settings)
+            return AdaptiveAudioSampler(self.splitting, window, track, segment, self.settings, self.source.location)
         return AudioSampler(window, track, segment, self.settings)
 
     def _create_audio_step_sampler(self, window: AudioWindow, segment: Segment | None) -> Sampler:

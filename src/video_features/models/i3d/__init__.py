@@ -188,7 +188,8 @@ class I3DSettings(TrainedRateSettings):
         if self.logits and not selection.is_default:
             raise SettingsError(Message("{logits} and {} are mutually exclusive", selection.setting))
         if self.stack_size < MIN_FRAMES:
-            raise SettingsError(Message("i3d needs a {stack_size} of at least {}, got {}", MIN_FRAMES, self.stack_size))
+            cause = Message("i3d needs a {stack_size} of at least {}, got {}", MIN_FRAMES, self.stack_size)
+            raise SettingsError(cause, hints=[Hint("for one embedding per frame, use {every} instead", every="1f")])
         check_crop_size(self, "i3d", MIN_CROP)
         preprocess_rgb.with_settings(self)  # called only to raise an error for an invalid `resize`
         if self.weights and "" in self.weights and self.streams != "rgb":  # "" is a plain `weights=FILE`

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from ...errors import short_repr
+from ...errors import escape_unprintable, short_repr
 from ...extraction.sampling.adaptive_audio_sampler import AdaptiveExcerpt
 from ...extraction.time_steps import EmbeddingSpan, TimedEmbedding
 from ...messages import Hint, to_message
@@ -43,6 +43,7 @@ class _Task:
     origin: Fraction
     language: int | None
     spectrogram: Floats
+    location: str
     depth: int = 0  # how many times the original window has been split for a retry
 
     def get_span(self, samples: range, text: str = "", language: str = "") -> EmbeddingSpan:
@@ -88,7 +89,7 @@ class Transcriber:
         for spectrogram, excerpt in batch:
             window = excerpt.context
             origin = excerpt.seconds - Fraction(window.start, SAMPLE_RATE)
-            tasks[window] = _Task(window, origin, self.language, spectrogram)
+            tasks[window] = _Task(window, origin, self.language, spectrogram, escape_unprintable(excerpt.location))
         results = dict(zip(tasks, self._transcribe(session, list(tasks.values()), len(batch)), strict=True))
         return [results[excerpt.context] for _, excerpt in batch]
 
@@ -104,12 +105,12 @@ class Transcriber:
         parts = [part for attempt in attempts for part in attempt.parts]
         part_results = iter(self._transcribe(session, parts, size) if parts else ())
         results = []
-        for attempt in attempts:
+        for task, attempt in zip(tasks, attempts, strict=True):
             result = attempt.result
             if attempt.parts:
                 result = _join_parts(result.span, list(islice(part_results, len(attempt.parts))))
             for span in attempt.doubtful:
-                _warn_doubtful_language(span, result)
+                _warn_doubtful_language(task.location, span, result)
             results.append(result)
         return results
 
@@ -152,7 +153,7 @@ class Transcriber:
             halves = task.window.cut(max_length, overlap=not self.translate)
             attempt.parts = [self._with_window(task, half, depth=task.depth + 1) for half in halves]
         elif not hypothesis.is_complete:
-            _warn_incomplete(words)
+            _warn_incomplete(task.location, words)
         return attempt
 
     def _build_prefix(self, language: int | None) -> list[int]:
@@ -217,24 +218,21 @@ def _join_parts(span: EmbeddingSpan, parts: Sequence[TimedEmbedding]) -> TimedEm
     return TimedEmbedding(span, np.concatenate([part.value for part in trimmed]), steps)
 
 
-def _warn_doubtful_language(span: EmbeddingSpan, result: TimedEmbedding) -> None:
+def _warn_doubtful_language(location: str, span: EmbeddingSpan, result: TimedEmbedding) -> None:
     steps = [step for step in result.steps if span.seconds <= step.seconds < span.end_seconds] or result.steps
     if steps:
         times = f"{float(span.seconds):.1f}-{float(span.end_seconds):.1f} s"
         text = short_repr("".join(step.text for step in steps).strip())
-        cause = f"speech: the language at {times} is unclear, so {text} may be translated or incomplete"
+        cause = f"{location}: the language at {times} is unclear, so {text} may be translated or incomplete"
         hint = Hint("to correct it, extract the time range of each language with its own {language}")
         log.warning(to_message(cause, hints=[hint]))
 
 
-def _warn_incomplete(result: TimedEmbedding) -> None:
-    """Warn that words may be missing from a window's text.
-
-    The warning quotes the text, because the video's name is not known here: a batch mixes windows of several videos.
-    """
+def _warn_incomplete(location: str, result: TimedEmbedding) -> None:
     text = "".join(step.text for step in result.steps).strip()
     log.warning(
-        "speech: Whisper's text for %.1f-%.1f s loops or does not end, so words may be missing from %s",
+        "%s: Whisper's text for %.1f-%.1f s loops or does not end, so words may be missing from %s",
+        location,
         result.span.seconds,
         result.span.end_seconds,
         short_repr(text),

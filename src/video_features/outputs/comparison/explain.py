@@ -7,6 +7,7 @@ from typing import Any
 from ..._utils.option_names import ALL_ALIASES
 from ...media.file_kinds import RAW_H26X_SUFFIXES
 from ...messages import AnyHint, Hint, Message, Setting, either, join_messages
+from ...model_info.trained_inputs import FRAME_CHOOSING_SETTINGS, get_trained_rate
 from ...settings.player_defaults import AS_STORED_VALUES, AUTO, resolve_auto
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...settings.vision_language_settings import COLUMN_ORDER, SERVED
@@ -196,10 +197,21 @@ def _drop_implied(differences: Sequence[Difference], stored: Provenance, current
 
 def _describe_changed_settings(differences: Sequence[Difference], stored: Provenance, current: Provenance) -> list[str]:
     named = _drop_implied(differences, stored, current)
-    changes = list(dict.fromkeys(_describe_change(one.name, one.first, one.other) for one in named))
+    changes = []
+    for name, old, new, *_ in named:
+        if name == "frame_step":
+            old, new = old or _get_implied_step(stored), new or _get_implied_step(current)
+        changes.append(_describe_change(name, old, new))
+    changes = list(dict.fromkeys(changes))
     if len(changes) > MAX_NAMED_SETTINGS:
         changes = [*changes[:MAX_NAMED_SETTINGS], "…"]
     return changes
+
+
+def _get_implied_step(provenance: Provenance) -> int | None:
+    """A model whose default is "auto" records `frame_step=1` as None."""
+    has_other_choice = any(provenance.settings.get(name) is not None for name in FRAME_CHOOSING_SETTINGS)
+    return None if has_other_choice or get_trained_rate(provenance.feature, provenance.model_name) is None else 1
 
 
 def _describe_other_source(stored: Provenance, current: Provenance) -> Message | None:

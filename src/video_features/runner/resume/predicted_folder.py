@@ -1,5 +1,6 @@
 """`PredictedFolder`: simulates in memory how a run would change its output folder, for a dry run."""
 
+import logging
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -12,7 +13,7 @@ from ...outputs.base import NullSink
 from ...outputs.file_names import ExtraFiles, get_model_folder
 from ...outputs.formats import DatasetFormat, Format, find_format
 from ...outputs.kind_marker import create_markers
-from ...outputs.provenance import OutputMetadata, WeightsMetadata
+from ...outputs.provenance import OutputMetadata, Provenance, WeightsMetadata
 from ...outputs.readers.base import PREDICTIONS, PREVIEW, SavedOutput
 from ...outputs.readers.index import OutputIndex
 from ...outputs.set_aside import list_replaced_folders
@@ -28,6 +29,8 @@ from ..run_context import RunContext
 from .known_videos import KnownVideos, list_permitted_outputs
 from .update_decision import Action, Decision, UpdateDecider, Verb
 from .version_links import link_code_versions
+
+log = logging.getLogger(__name__)
 
 
 class PredictedFolder:
@@ -50,7 +53,7 @@ class PredictedFolder:
         self._run = run
         # Keyed by (output name, model label).
         self._by_name = defaultdict[tuple[str, str], list[SavedOutput]](list)
-        self._saved_weights: dict[str, dict[str, WeightsMetadata]] = {}  # by the model's label
+        self._saved: dict[str, Provenance] = {}  # by the model's label
         has_folder = run.writes_files and run.output_path is not None
         saved_outputs: list[SavedOutput] = []
         sidecar_error = None
@@ -59,7 +62,7 @@ class PredictedFolder:
         for output in saved_outputs:
             self._by_name[output.name, output.model_label].append(output)
             if output.stored_metadata is not None:
-                self._saved_weights.setdefault(output.model_label, output.stored_metadata.provenance.weights)
+                self._saved.setdefault(output.model_label, output.stored_metadata.provenance)
         self.has_outputs = bool(self._by_name)
         if has_folder and run.output_path is not None and not self.has_outputs:
             self.has_outputs = bool(list_replaced_folders(open_storage(run.output_path)))
@@ -70,12 +73,19 @@ class PredictedFolder:
         provenance = {extractor.name: extractor.provenance(self._get_weights) for extractor in extractors}
         self.context = RunContext(extractors, sink, run, known_videos, provenance, origins, create_markers(provenance))
         self.decider = UpdateDecider(self.context, is_dry_run=True)
+        for extractor in extractors:
+            current = provenance[extractor.name]
+            saved = self._saved.get(current.model_label)
+            if saved and ((saved.loaded_tensors and not current.loaded_tensors) or not has_local_weights(extractor)):
+                log.warning(
+                    "%s: a dry run cannot compare these weights with the saved ones; a run does", extractor.name
+                )
 
     def _get_weights(self, extractor: ExtractorCore) -> dict[str, WeightsMetadata]:
         label = f"{extractor.feature} {get_model_name(extractor.settings) or ''}".rstrip()
         if self.has_outputs and has_local_weights(extractor):
             return extractor.describe_weights()
-        return self._saved_weights.get(label, {})
+        return self._saved[label].weights if label in self._saved else {}
 
     def open_index(self) -> OutputIndex:
         assert self._run.output_path is not None

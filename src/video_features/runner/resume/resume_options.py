@@ -5,7 +5,7 @@ from dataclasses import fields
 from typing import Any, NamedTuple
 
 from ...messages import Hint, Message, Setting, Way, join_messages
-from ...model_info.trained_inputs import AUTO_STEP, UNSET_PIXEL_SETTINGS
+from ...model_info.trained_inputs import AUTO_STEP, FRAME_CHOOSING_SETTINGS, UNSET_PIXEL_SETTINGS
 from ...outputs.comparison.differences import Difference
 from ...outputs.comparison.explain import is_implied_by_as_stored, list_changed_settings
 from ...outputs.provenance import Provenance
@@ -14,9 +14,6 @@ from ...settings import FeatureSettings
 from ...settings.origins import Origin, SettingOrigins
 from ...settings.player_defaults import AS_STORED_VALUES, DECODING_CORRECTIONS
 from ...settings.shared import is_shared
-
-# With any of these settings, `frame_step="auto"` is off.
-FRAME_CHOOSING_SETTINGS = ("extraction_fps", "extraction_total", "steps", "window")
 
 
 class RequestedExtractor(NamedTuple):
