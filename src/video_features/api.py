@@ -252,8 +252,8 @@ def extract(
         format: The output format. By default, "numpy". Plug-ins may add formats.
         overwrite: Whether to replace outputs that were computed with other settings or from another video.
         assume_unchanged: Whether to treat existing outputs as up to date if only the code or attributes of your own
-            model have changed, or if v-iashin/video_features computed them from re-encoded videos. Later runs remember
-            this choice.
+            model have changed, if a release before 0.15.0 computed them, or if v-iashin/video_features computed them
+            from re-encoded videos. Later runs remember this choice.
         show_pred: Whether to also compute the top-5 predictions for each time step.
         progress: Whether to report progress on standard error: a progress bar in a terminal or notebook, otherwise a
             line every 30 seconds.

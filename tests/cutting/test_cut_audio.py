@@ -159,7 +159,7 @@ def test_streams_can_be_selected(copy: bool, tmp_path: Path) -> None:
     assert missing.status == "failed" and "deu" in missing.reason
 
 
-def test_legacy_clips_are_cut_again_only_if_they_lost_something(tmp_path: Path) -> None:
+def test_clips_without_a_revision_are_cut_again_once(tmp_path: Path) -> None:
     write_microphones(tmp_path / "six.mkv", 6, "-c:a pcm_s16le")
     write_microphones(tmp_path / "two.mkv", 2, "-c:a pcm_s16le")
     rows = [SegmentRow(str(tmp_path / name), 0, 1) for name in ("six.mkv", "two.mkv")]
@@ -170,7 +170,7 @@ def test_legacy_clips_are_cut_again_only_if_they_lost_something(tmp_path: Path) 
     for entry in entries:
         entry["inputs"] = {name: value for name, value in entry["inputs"].items() if not name.startswith(newer)}
     journal.write_text("\n".join(map(json.dumps, entries)))
-    assert [clip.status for clip in cut(rows, output=tmp_path / "clips")] == ["done", "skipped"]
+    assert [clip.status for clip in cut(rows, output=tmp_path / "clips")] == ["done", "done"]
     assert [clip.status for clip in cut(rows, output=tmp_path / "clips")] == ["skipped", "skipped"]
 
 

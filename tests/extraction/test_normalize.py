@@ -1,6 +1,5 @@
 """The shared setting `normalize`, for built-in models, plug-ins and users' modules."""
 
-from contextlib import nullcontext
 from pathlib import Path
 
 import numpy as np
@@ -16,7 +15,6 @@ from support.running import check_line
 from support.warning_lists import get_warnings
 from video_features import OutputError, SettingsError, extract, load, load_features, search
 from video_features.models import registry
-from video_features.outputs.provenance import get_library_versions
 from video_features.settings.parsing import get_setting_names
 
 __all__ = ["project"]
@@ -112,17 +110,6 @@ def test_integers_and_single_numbers_are_never_scaled():
     features = load(MODULES["ColorAndPeak"](), normalize=True, per="video", **CPU).extract(FRAMES, source_fps=4)
     assert_close(features.values["color"], unit([unit(MEANS).mean(0)]))
     assert_close(features.values["peak"], [FRAMES.max((1, 2, 3)).mean() / 255])
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(("settings", "is_outdated"), [({"per": "video"}, True), ({}, False)])
-def test_numbers_that_an_older_release_has_scaled_are_reported(settings, is_outdated, monkeypatch):
-    with monkeypatch.context() as older:
-        older.setitem(get_library_versions(), "video_features_revision", "7")
-        save(MODULES["ColorAndPeak"](), normalize=True, **settings)
-    with pytest.raises(OutputError, match="single numbers") if is_outdated else nullcontext():
-        (outcome,) = save(MODULES["ColorAndPeak"](), normalize=True, **settings)
-        assert outcome.status == "skipped"
 
 
 def test_outputs_without_it_are_done_and_are_not_mixed_with_normalized_ones(installed_families):

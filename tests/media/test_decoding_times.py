@@ -1,6 +1,5 @@
 """AVI stores no presentation times. Its frames still get the times at which they were encoded."""
 
-import json
 from fractions import Fraction
 from pathlib import Path
 
@@ -9,7 +8,6 @@ import pytest
 
 import video_features as vf
 from support.media.media_files import gray_frames, write_video
-from support.running import extract_refused
 from video_features.media import open_source
 
 FPS = Fraction(10)
@@ -46,19 +44,3 @@ def test_h264_without_reordering_keeps_its_gaps(tmp_path: Path, installed_famili
     assert read_ticks(tmp_path / "a.avi") == ticks
     keyframes = vf.load("colour", keyframes=True, device="cpu", runtime="torch").extract(tmp_path / "a.avi")
     assert keyframes.start_seconds * 10 == pytest.approx(ticks)
-
-
-def test_affected_outputs_stop_a_run_until_they_are_replaced(tmp_path: Path) -> None:
-    codecs = {"a.mp4": "libx264", "b.avi": "libx264", "c.avi": "mpeg4"}
-    paths = [write_video(tmp_path / name, gray_frames(9), codec=codec, b_frames=2) for name, codec in codecs.items()]
-
-    def run(**settings: bool) -> list[vf.Outcome]:
-        return list(vf.extract(paths, "quality", output=tmp_path / "out", **settings))
-
-    run()
-    for sidecar in tmp_path.rglob("*_quality.json"):
-        metadata = json.loads(sidecar.read_text())
-        metadata["versions"]["video_features_revision"] = "4"
-        sidecar.write_text(json.dumps(metadata))
-    assert "'b', which has a defect" in extract_refused(paths, "quality", tmp_path / "out")
-    assert [outcome.status for outcome in run(overwrite=True)] == ["skipped", "done", "skipped"]

@@ -1,6 +1,5 @@
 """Streams without a container, as cameras write them. They are longer than the 50 frames that FFmpeg probes."""
 
-import json
 import shlex
 import subprocess
 from fractions import Fraction
@@ -12,7 +11,7 @@ import pytest
 
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
 from support.media.media_files import gray_frames, write_video
-from support.running import check_line, extract_all, extract_refused
+from support.running import check_line, extract_all
 from video_features import MediaError, SegmentRow, cut, open_video, plan
 
 FRAMES = list(gray_frames(30, 64, 64)) * 5
@@ -78,49 +77,6 @@ def test_av1_stream_keeps_its_declared_rate():
 def test_declared_rate_is_reported(name, codec, fps):
     (planned,) = plan(write_video(Path(name), FRAMES, fps=Fraction(fps), codec=codec), "quality")
     assert planned.fps == fps
-
-
-def mark_as_older(**source):
-    for sidecar in Path("out").rglob("*_quality.json"):
-        metadata = json.loads(sidecar.read_text())
-        metadata["versions"]["video_features_revision"] = "9"
-        metadata["source"] |= source
-        sidecar.write_text(json.dumps(metadata))
-
-
-@pytest.mark.parametrize("name", ["long.hevc", "long.mp4"])
-def test_only_collapsed_outputs_of_older_releases_are_named(name):
-    videos = [write_without_rate(name, FRAMES), write_without_rate("short.hevc", FRAMES[:40])]
-    videos.append(write_video(Path("timed.h264"), FRAMES))
-    extract_all(videos, "quality", source_fps=30)
-    mark_as_older()
-    assert "'long', which has a defect" in extract_refused(videos, "quality", source_fps=30)
-    outcomes = extract_all(videos, "quality", source_fps=30, overwrite=True)
-    assert [outcome.status for outcome in outcomes] == ["done", "skipped", "skipped"]
-
-
-def test_collapsed_output_is_named_among_unchanged_videos():
-    videos = [write_video(Path("a.mp4"), FRAMES), write_without_rate("b.mp4", FRAMES)]
-    extract_all(videos, "quality", as_stored=True)
-    mark_as_older()
-    assert "'b', which has a defect" in extract_refused(videos, "quality", as_stored=True)
-
-
-def test_segments_before_the_collapse_resume():
-    videos = [write_without_rate("a.hevc", FRAMES)]
-    Path("t.csv").write_text("path,start_seconds,end_seconds\na.hevc,0,1\n")
-    extract_all(videos, "quality", segments="t.csv", source_fps=25)
-    mark_as_older()
-    assert [outcome.status for outcome in extract_all(videos, "quality", segments="t.csv", source_fps=25)] == [
-        "skipped"
-    ]
-
-
-def test_rate_measured_from_collapsed_times_is_not_suggested():
-    extract_all([write_without_rate("a.hevc", FRAMES)], "quality", source_fps=30)
-    mark_as_older(fps=88.23)
-    message = check_line("extract quality a.hevc --source-fps 30 -o out", 1)
-    assert "older release" in message and "88" not in message
 
 
 @needs_ffmpeg

@@ -1,8 +1,6 @@
 """Every way of seeking gives the frames of a plain decoding loop, even if only the first frame has what they need."""
 
-import json
 import re
-import shutil
 import struct
 from collections.abc import Callable
 from fractions import Fraction
@@ -16,7 +14,6 @@ import pytest
 
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import make_reproducible
-from support.running import extract_all, extract_refused
 from video_features import Video, cut, load, open_video
 from video_features.media import Frame, open_source
 from video_features.media.seeking.range_readers import FrameReader
@@ -250,21 +247,6 @@ def test_cut_copies_old_x264_without_the_faulty_transform(tmp_path: Path) -> Non
     table.write_text(f"path,start_seconds,end_seconds\n{path},2,3\n")
     (clip,) = cut(table, output=tmp_path / "clips", copy=True)
     assert decode_plainly(clip.file)[:5] == decode_plainly(path)[10:15]
-
-
-def test_older_outputs_that_skipped_the_first_frame_are_reported(tmp_path: Path) -> None:
-    ordinary = encode(tmp_path / "ordinary.mp4", "-c:v libx264 -pix_fmt yuv444p")
-    old, renamed = shutil.copy(OLD_X264, tmp_path / "old.mp4"), xvid(tmp_path / "xvid.mkv")
-    videos = [Video(old, 2, 3), Video(renamed, 2, 3), Video(old, 0, 3), Video(old), Video(ordinary, 2, 3)]
-    output = tmp_path / "out"
-    extract_all(videos, "colour", output)
-    for sidecar in output.glob("colour/**/*.json"):
-        metadata = json.loads(sidecar.read_text())
-        metadata["versions"]["video_features_revision"] = "6"
-        sidecar.write_text(json.dumps(metadata))
-    affected = [True, True, False, False, False]
-    assert "first frame" in extract_refused(videos, "colour", output)
-    assert [outcome.status == "done" for outcome in extract_all(videos, "colour", output, overwrite=True)] == affected
 
 
 def remove_index(path: Path, copy: Path) -> Path:

@@ -14,10 +14,8 @@ import PIL.TiffImagePlugin
 import pytest
 
 from support.mocks.servers import serving
-from support.running import extract_refused
 from video_features import MediaError, OutputError, extract, open_video, plan
 from video_features.media import identify, iter_frames, open_source
-from video_features.outputs.provenance import get_library_versions
 
 FLOATS = r"expected 8 or 16 bits per channel, found 32 \(mode F\): convert the image first"
 
@@ -166,25 +164,6 @@ def test_work_per_page_does_not_grow_with_the_stack(tmp_path: Path) -> None:
         return lines
 
     assert count_lines(80) < 8.4 * count_lines(10)
-
-
-@pytest.mark.parametrize(
-    ("pillow", "tag", "is_affected"),
-    [("13.1.0", COLOR_MAP, True), ("13.0.0", COLOR_MAP, False), ("13.1.0", COLOR_PROFILE, False), ("13.1.0", 0, False)],
-)
-def test_legacy_output_without_its_palette_is_recomputed(
-    pillow: str, tag: int, is_affected: bool, tmp_path: Path, installed_families: None
-) -> None:
-    path = write_shared_tag(tmp_path / "a.tif", tag) if tag else write_stack(tmp_path / "a.tif", "P")
-    options: dict[str, Any] = {"source_fps": 10, "output": tmp_path / "out"}
-    with pytest.MonkeyPatch.context() as older:
-        older.setitem(get_library_versions(), "video_features_revision", "10")
-        older.setitem(get_library_versions(), "pillow", pillow)
-        list(extract(path, "colour", **options))
-    if is_affected:
-        assert "share a palette" in extract_refused(path, "colour", **options)
-    (overwritten,) = extract(path, "colour", overwrite=True, **options)
-    assert overwritten.status == ("done" if is_affected else "skipped")
 
 
 def test_remote_stack_is_read(tmp_path: Path) -> None:

@@ -1,7 +1,6 @@
 """What the probe finds out about a user's model, and the outputs and settings that such a model gets."""
 
 import argparse
-import json
 import random
 import shutil
 import sys
@@ -29,7 +28,7 @@ from support.models.custom_project import (
     save,
     try_saving,
 )
-from support.running import extract_refused, run_cli
+from support.running import run_cli
 from support.warning_lists import get_warnings
 from video_features import MediaError, OutputError, SettingsError, extract, load, load_features, plan
 
@@ -276,31 +275,6 @@ def test_rounding_is_no_change(format):
     for gain, status in [("1", "done"), ("1.0001", "skipped"), ("1.01", "refused")]:
         Path("gain.txt").write_text(gain)
         assert try_saving(model, format=format) == status
-
-
-@pytest.mark.parametrize(
-    ("function", "settings", "factor", "defect"),
-    [
-        (mean_color, {}, 1, None),
-        (mean_color, {}, 1.002, "OpenVINO"),
-        (lambda batch: batch.flatten(2).argmax(2), {"dtype": "float16"}, 1, None),
-        (lambda batch: batch.flatten(2).argmax(2) + 60_000, {"dtype": "float16"}, 1, "integers"),
-    ],
-)
-def test_legacy_output_stops_a_run_only_if_it_is_wrong(function, settings, factor, defect):
-    save(Apply(function), **settings)
-    sidecar, array = Path("out/module/frames_module.json"), Path("out/module/frames_module.npy")
-    np.save(array, (np.load(array) * factor).astype(settings.get("dtype", "float32")))
-    record = json.loads(sidecar.read_text())
-    del record["signatures"], record["checksums"]
-    record["versions"]["video_features_revision"] = "4"
-    record["runtime"]["module"] = "openvino 2026.4 fp32 on cpu"
-    record["bytes"][array.name] = array.stat().st_size
-    sidecar.write_text(json.dumps(record))
-    if defect:
-        assert defect in extract_refused("frames", Apply(function), source_fps=4, **CPU | settings)
-    else:
-        assert save(Apply(function), **settings).status == "skipped"
 
 
 def test_clamp_to_the_loudest_input_is_found_before_any_audio(caplog):

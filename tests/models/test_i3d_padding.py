@@ -15,8 +15,7 @@ from torch import Tensor
 from torch.nn import functional
 
 from support.media.media_files import gray_frames, write_video
-from support.warning_lists import assert_warnings
-from video_features import SettingsError, compare, extract, load
+from video_features import extract, load
 from video_features.cli.main import cli
 from video_features.models.i3d import modeling_i3d
 from video_features.weights import read_checkpoint
@@ -85,28 +84,6 @@ def test_which_checkpoints_pad_like_tensorflow(
     assert (error < 1e-4 * np.abs(expected).max()) == matches
 
 
-@pytest.mark.parametrize(("frames", "is_outdated"), [(10, True), (11, True), (12, False)])
-def test_legacy_features_are_found_by_extract_and_compare(
-    tmp_path: Path, checkpoint: Path, monkeypatch: pytest.MonkeyPatch, frames: int, is_outdated: bool
-) -> None:
-    monkeypatch.setattr(modeling_i3d.InceptionI3d, "forward", lambda self, clip: clip.flatten(1)[:, :1024])
-    videos = [write_video(tmp_path / f"{name}.mp4", gray_frames(12)) for name in "abcd"]
-    out = tmp_path / "out"
-    settings: dict[str, Any] = {"weights": checkpoint, "stack_size": frames, "runtime": "torch", "output": out}
-    list(extract(videos, recipe="fvd", **settings))
-    assert_warnings(compare(out, out).warnings, "biased upward", "the same 4 videos", "no real-vs-real baseline")
-    sidecar = next(out.rglob("a_*.json"))
-    metadata = json.loads(sidecar.read_text())
-    del metadata["versions"]["video_features_revision"]
-    sidecar.write_text(json.dumps(metadata))
-    assert ("outdated" in str(compare(out, out, force=is_outdated).warnings)) == is_outdated
-    if is_outdated:
-        with pytest.raises(SettingsError, match="outdated features"):
-            compare(out, out)
-    outcomes = extract(videos, recipe="fvd", overwrite=True, **settings)
-    assert [outcome.status == "done" for outcome in outcomes] == [is_outdated, False, False, False]
-
-
 @pytest.fixture
 def pytorch_i3d(checkpoint: Path, tmp_path: Path) -> Path:
     """The same backbone as fine-tuning with piergiaj/pytorch-i3d saves it."""
@@ -134,11 +111,9 @@ def test_names_of_pytorch_i3d_select_padding_and_epsilon(
     np.testing.assert_allclose(found, expected, atol=1e-4 * np.abs(expected).max())
 
 
-@pytest.mark.parametrize(
-    ("given", "is_outdated"), [({}, True), ({"epsilon": 1e-5}, False), ({"checkpoint": "tfhub"}, False)]
-)
-def test_legacy_features_of_pytorch_i3d_are_recomputed(
-    tmp_path: Path, pytorch_i3d: Path, monkeypatch: pytest.MonkeyPatch, given: dict[str, Any], is_outdated: bool
+@pytest.mark.parametrize("given", [{}, {"epsilon": 1e-5}])
+def test_given_default_epsilon_is_recorded(
+    tmp_path: Path, pytorch_i3d: Path, monkeypatch: pytest.MonkeyPatch, given: dict[str, Any]
 ) -> None:
     monkeypatch.setattr(modeling_i3d.InceptionI3d, "forward", lambda self, clip: clip.flatten(1)[:, :1024])
     video, out = write_video(tmp_path / "a.mp4", gray_frames(13)), tmp_path / "out"
@@ -147,11 +122,7 @@ def test_legacy_features_of_pytorch_i3d_are_recomputed(
     assert yaml.safe_load(next(out.rglob("*.yaml")).read_text())["i3d"].get("epsilon") == given.get("epsilon")
     sidecar = next(out.rglob("a_*.json"))
     metadata = json.loads(sidecar.read_text())
-    assert bool(metadata["settings"].pop("configuration", None)) == ("epsilon" in given)
-    metadata["versions"]["video_features_revision"] = "3"
-    sidecar.write_text(json.dumps(metadata))
-    (outcome,) = extract(video, "i3d", overwrite=True, **settings, **given)
-    assert outcome.status == ("done" if is_outdated else "skipped")
+    assert bool(metadata["settings"].get("configuration")) == ("epsilon" in given)
 
 
 def test_config_template_has_the_default_epsilon() -> None:

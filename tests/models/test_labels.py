@@ -1,21 +1,12 @@
 """Class names, against the files of the checkpoints' authors. tests/PARITY.md lists those files."""
 
 import hashlib
-from contextlib import nullcontext
 
-import numpy as np
 import pytest
 import timm
-import torch
 
-from support.media.media_files import write_video
-from support.running import extract_all
-from video_features import OutputError
-from video_features.extraction import WithHead
 from video_features.models import registry
-from video_features.models.timm import Timm
 from video_features.models.timm.modeling_timm import create_empty_model, get_timm_labels
-from video_features.outputs.provenance import REVISION_KEY, get_library_versions
 
 SWIN = "swin_tiny_patch4_window7_224.ms_in22k"
 # From data/map22kto1k.txt and data/imagenet22k_dataset.py of microsoft/Swin-Transformer
@@ -60,29 +51,3 @@ def test_swin_from_a_hub_config(tmp_path):
     timm.models._hub.save_config_for_hf(create_empty_model(SWIN), tmp_path / "config.json")
     labels = get_timm_labels(create_empty_model(f"local-dir:{tmp_path}"))
     assert get_first_synonyms(labels, SWIN_CLASSES) == SWIN_CLASSES
-
-
-@pytest.mark.slow
-@pytest.mark.sample(ci=1)
-@pytest.mark.parametrize(
-    ("model", "revision", "has_predictions", "show_pred", "is_outdated"),
-    [
-        (SWIN, "6", True, True, True),
-        (SWIN, "6", True, False, True),
-        (SWIN, "6", False, False, False),
-        (SWIN, "7", True, True, False),
-        (f"{SWIN}_ft_in1k", "6", True, True, False),
-    ],
-)
-def test_saved_predictions_of_swin(tmp_path, monkeypatch, model, revision, has_predictions, show_pred, is_outdated):
-    trunk = torch.nn.Sequential(torch.nn.AdaptiveAvgPool2d(16), torch.nn.Flatten())
-    head = torch.nn.AdaptiveAvgPool1d(timm.get_pretrained_cfg(model).num_classes)
-    monkeypatch.setattr(Timm, "build_model", lambda self, path: WithHead(trunk, head))
-    video = write_video(tmp_path / "a.mp4", np.zeros((1, 32, 32, 3), np.uint8))
-    settings = {"output": tmp_path / "out", "model": model, "weights": __file__}
-    with monkeypatch.context() as legacy:
-        legacy.setitem(get_library_versions(), REVISION_KEY, revision)
-        extract_all(video, "timm", show_pred=has_predictions, **settings)
-    with pytest.raises(OutputError, match="wrong class names") if is_outdated else nullcontext():
-        (outcome,) = extract_all(video, "timm", show_pred=show_pred, **settings)
-        assert outcome.status == "skipped"

@@ -39,7 +39,7 @@ from support.models.cores import get_core
 from support.models.memoized_models import memoize_by_input
 from support.programs import require_program
 from support.warning_lists import get_warnings
-from video_features import Extractor, Features, OutputError, extract, load, load_features, plan
+from video_features import Extractor, Features, extract, load, load_features, plan
 from video_features.errors import MediaError, SettingsError
 from video_features.models.speech.modeling_speech import Whisper
 from video_features.models.speech.voice_activity import (
@@ -356,22 +356,6 @@ def test_fine_tuned_model_with_the_older_tokenizer_files(tiny_folder: Path, tmp_
         weights = str(tiny_folder / "model.safetensors")
         extractor = load("speech", model=hub.repository, weights=weights, device="cpu", runtime="torch")
     assert_matches(extractor.extract(recording.write(tmp_path / "a.wav")), recording)
-
-
-def test_legacy_transcript_in_another_language_than_declared_is_reported(tiny_folder: Path, tmp_path: Path) -> None:
-    folder = copy_with_configs(tiny_folder, tmp_path / "tuned", {"language": "french"})
-    videos = [Recording().say(name, language="fr").write(tmp_path / f"{name}.wav") for name in FRENCH[:2]]
-    run = partial(extract, videos, "speech", model=folder, runtime="torch", output=tmp_path / "out")
-    list(run())
-    for video, detected in zip(videos, ("fr", "it"), strict=True):
-        sidecar = next((tmp_path / "out").rglob(f"{video.stem}_speech.json"))
-        metadata = json.loads(sidecar.read_text())
-        del metadata["versions"]["video_features_revision"]
-        metadata["source"]["languages"] = [detected]
-        sidecar.write_text(json.dumps(metadata))
-    with pytest.raises(OutputError, match="outdated"):
-        run()
-    assert [outcome.status for outcome in run(overwrite=True)] == ["skipped", "done"]
 
 
 def test_language_can_be_set(transcribe: Transcribe) -> None:

@@ -379,7 +379,7 @@ def test_legacy_features_reveal_an_edit_whatever_its_time(format: str, monkeypat
     change_a_value(path := files.find())
     content = path.read_bytes()
     make_legacy()
-    files.write(verify=True)
+    files.write(verify=True, assume_unchanged=True)
     assert find_holders(content) == [f"{path.name}.edited"]
 
 

@@ -295,7 +295,8 @@ def test_legacy_outputs_are_checked_for_nan_and_infinity(format: str, number: fl
     given, settings = legacy_formats.videos(), legacy_formats.settings(tmp_path / "weights.bin", format)
 
     def rerun(**more: Any) -> list[str]:
-        return [outcome.status for outcome in extract(given, "trouble", output=root, **settings, **more)]
+        outcomes = extract(given, "trouble", output=root, assume_unchanged=True, **settings, **more)
+        return [outcome.status for outcome in outcomes]
 
     is_packed = format in SUFFIXES
     pattern = f"trouble-00000-*{SUFFIXES[format]}" if is_packed else "a_trouble.[np]*"
@@ -315,7 +316,7 @@ def test_old_pylance_asks_for_an_upgrade_to_add_to_a_newer_dataset(tmp_path: Pat
     root = shutil.copytree(legacy_formats.FOLDER / "disk" / "lance", tmp_path / "out")  # has a video to pack
     given, settings = legacy_formats.videos(), legacy_formats.settings(tmp_path / "weights.bin", "lance")
     with pytest.raises(OutputError, match=r"pip install .*--upgrade pylance"):
-        extract(given, "trouble", output=root, **settings).run()
+        extract(given, "trouble", output=root, assume_unchanged=True, **settings).run()
     assert sorted(features.name for features in iter_features(root)) == sorted(given)
 
 
@@ -329,7 +330,7 @@ def test_damaged_preview_is_recomputed(tmp_path: Path) -> None:
         return [outcome.status for outcome in outcomes]
 
     damage_file(root, "*_preview.mp4", UNREADABLE["zeros"])
-    assert rerun() == ["done"]
+    assert rerun(assume_unchanged=True) == ["done"]
     damage_file(root, "*_preview.mp4", lambda content: content[:1000] + bytes(8) + content[1008:])
     assert rerun() == ["skipped"] and rerun(verify=True) == ["done"]
 

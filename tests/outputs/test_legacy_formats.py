@@ -59,7 +59,8 @@ def test_legacy_outputs_are_read_skipped_and_converted(
     assert {outcome.status for outcome in convert(root, "parquet" if format == "numpy" else "npy", into)} == {"done"}
     check({name: load_features(into, video=name) for name in videos()})
 
-    again = list(extract(videos(), "trouble", output_path=root, **settings(tmp_path / "weights.bin", format)))
+    options = settings(tmp_path / "weights.bin", format)
+    again = list(extract(videos(), "trouble", output_path=root, assume_unchanged=True, **options))
     assert [(outcome.status, outcome.reason) for outcome in again] == [("skipped", "already extracted")] * len(videos())
     check({outcome.location: outcome.features for outcome in again if outcome.features is not None})
     check({name: load_features(root, video=name) for name in videos()})  # the unpacked video is packed now

@@ -1,4 +1,4 @@
-"""Outputs of version 0.1.0 are skipped, and its run log is still readable."""
+"""Outputs of version 0.1.0 are skipped once they are accepted, and its run log is still readable."""
 
 import json
 import shutil
@@ -11,7 +11,7 @@ from support.outputs import legacy_outputs
 from video_features import OutputError, extract, status
 from video_features.results import Outcome
 
-SETTINGS = {"device": "cpu", "source_fps": 25}
+SETTINGS = {"device": "cpu", "source_fps": 25, "assume_unchanged": True}
 
 
 @pytest.fixture

@@ -33,7 +33,9 @@ def test_legacy_tensor_columns_are_read_and_rewritten(tmp_path: Path, monkeypatc
     weights = Weights(path=GOLDEN.parent / "colour_weights.txt")  # the family's own file at that time
     colour.change_stream(monkeypatch, embedding_shape=(2, 3), preprocess=corner, weights=weights)
     shutil.copytree(GOLDEN, tmp_path / "old", ignore=shutil.ignore_patterns("*.tar"))
-    assert set(extracted(videos(2), tmp_path / "old", "parquet").values()) == {"already extracted"}
+    assert set(extracted(videos(2), tmp_path / "old", "parquet", assume_unchanged=True).values()) == {
+        "already extracted"
+    }
     assert len(list((tmp_path / "old").rglob("*.parquet"))) == 1
     extracted(videos(2, start=2), tmp_path / "old", "parquet")  # also rewrites the legacy shard
     assert {outcome.status for outcome in convert(tmp_path / "old", "parquet", tmp_path / "new")} == {"done"}

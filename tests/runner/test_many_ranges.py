@@ -19,7 +19,6 @@ from torch import nn
 from plugins import command, install
 from support.media.ffmpeg_cli import ffmpeg
 from support.media.media_files import tones, write_audio
-from support.models.cores import get_core
 from support.running import extract_all
 from support.waiting import wait_until
 from video_features import Features, MediaError, Outcome, Video, load, open_video
@@ -27,8 +26,6 @@ from video_features.media.audio import shared_pass
 from video_features.media.containers.file_track import FileTrack
 from video_features.media.seeking import regular_packets, seek, seek_points
 from video_features.models.base import ClipModel
-from video_features.runner.corrections.known_fixes import CORRECTIONS
-from video_features.runner.corrections.pipeline_defects import has_other_end
 from video_features.runtimes.memory_budget import get_memory_budget
 from video_features.storage.caches import spool
 from video_features.weights import Weights
@@ -280,11 +277,6 @@ def test_pooled_frames_with_audio_end_with_the_video(tmp_path: Path) -> None:
     for row in (Video(path), Video(path, 4)):
         (outcome,) = extract_all([row], FramesWithAudio, output, fps=8, per="video")
         assert outcome.features.end_seconds.tolist() == [6]
-    correction = next(one for one in CORRECTIONS if one.changes is has_other_end)
-    assert correction.applies(get_core(load(FramesWithAudio, fps=8, per="video", device="cpu")))
-    probe = mock.Mock(**{"task.video": Video(path)})
-    for end, is_outdated in ((2.0, True), (6.0, False)):
-        assert has_other_end(probe, mock.Mock(record=outcome.features.record, end_seconds=[end])) == is_outdated
 
 
 @pytest.mark.parametrize("name", ["mpeg4.avi", "h264.avi", "open_gop.ts", "mpeg2.ts"])

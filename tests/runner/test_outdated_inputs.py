@@ -6,14 +6,21 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from torch import nn
 
 from support.media.cut_files import H264
 from support.media.damaged_files import erase_packets
 from support.media.ffmpeg_cli import ffmpeg, needs_ffmpeg
+from support.media.media_files import gray_frames, write_video
 from support.media.recordings import tone
 from support.media.square_scenes import write_moving_bar, write_shape_change
 from support.running import check_line, extract_all, extract_refused
 from support.warning_lists import get_warnings
+from video_features.extraction import ImageTransform
+from video_features.models import registry
+from video_features.models.base import FrameModel
+from video_features.settings import FrameSettings, setting
+from video_features.weights import Weights
 
 pytestmark = [needs_ffmpeg, pytest.mark.slow, pytest.mark.usefixtures("installed_families")]
 
@@ -137,3 +144,24 @@ def test_video_with_a_late_last_frame_is_computed_again(small_r21d: Path) -> Non
     backdate(Path("out"), revision=14, variable_rate=True)
     outcomes = extract_all(videos, "r21d", overwrite=True, **settings)
     assert [outcome.status for outcome in outcomes] == ["done", "skipped"]
+
+
+class Sized(FrameModel):
+    name, dimension, weights = "sized", 3, Weights(path=Path(__file__))
+    transform = ImageTransform(resize=(32,), crop=(32, 32))
+
+    class Settings(FrameSettings):
+        shorter_side: int | None = setting(None, "The model's own.")
+
+    def build_model(self, checkpoint: Path) -> nn.Module:
+        return nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())
+
+
+@pytest.mark.parametrize(("side", "status"), [(24, "done"), (None, "skipped")])
+def test_own_shorter_side(monkeypatch: pytest.MonkeyPatch, side: int | None, status: str) -> None:
+    monkeypatch.setattr(registry, "_modules", lambda: {"sized": __name__})
+    video = write_video(Path("a.mp4"), gray_frames(3))
+    extract_all(video, "sized", runtime="torch", shorter_side=side)
+    backdate(Path("out"))
+    (outcome,) = extract_all(video, "sized", runtime="torch", shorter_side=side, overwrite=True)
+    assert outcome.status == status

@@ -10,12 +10,9 @@ from ..media.audio.audio_track import AudioFileTrack
 from ..media.audio.merged_track import have_same_audio
 from ..media.containers.file_track import FileTrack
 from ..media.containers.stream_ids import list_moved_packets, reaches_any
-from ..media.encoding.audio_encoder import choose_audio_codec
-from ..media.encoding.remuxing import has_container_aspect
 from ..media.encoding.spatial_tags import read_spatial_tags
 from ..media.formats.tiff import TiffStack
 from ..media.legacy_readings import find_frame_change, has_other_audio_streams
-from ..media.rendering.alpha import has_webm_alpha
 from ..media.rendering.render_plan import NEARLY_SQUARE_TOLERANCE
 from ..media.source import iter_samples
 from ..media.video.video_track import VideoFileTrack
@@ -34,9 +31,9 @@ class LegacyClipChecker:
     open_again: Callable[[], MediaSource]
 
     def find_faults(self, tasks: Sequence[ClipTask], revision: int) -> dict[ClipTask, str]:
-        fault = self._find_format_fault() if revision < 1 else None
-        if revision < 2:
-            fault = fault or self._find_content_fault()
+        if revision < 1:  # only 0.1.0 and earlier builds, whose bugs are not detected one by one
+            return dict.fromkeys(tasks, "format of every source")
+        fault = self._find_content_fault() if revision < 2 else None
         if revision < 3 and self.settings.audio and has_other_audio_streams(self.source, self.settings.read_options):
             fault = fault or "audio streams"
         fault = fault or self._find_picture_fault(is_legacy=revision < 3)
@@ -46,24 +43,6 @@ class LegacyClipChecker:
             return {}
         faults = dict.fromkeys(self._list_without_last_audio(tasks), "audio after the last frame")
         return faults | dict.fromkeys(self._list_with_moved_streams(tasks), "streams whose IDs change")
-
-    def _find_format_fault(self) -> str | None:
-        video = self.video
-        if self.settings.copy and isinstance(video, VideoFileTrack):
-            if has_webm_alpha(video.container, video.stream):
-                return "transparency"
-            return "aspect ratio" if has_container_aspect(video) else None
-        # The codec that this release would choose shows what older releases lost. Float PCM is chosen to avoid
-        # clipping. For a video, a codec other than AAC is chosen to keep all channels.
-        codec = "aac" if self.audio is None else choose_audio_codec(self.audio, has_video=video is not None)
-        if codec == "pcm_f32le":
-            return "audio levels above full scale"
-        if video is None:
-            return None
-        if codec != "aac":
-            return "audio channels"
-        first_frame = next(iter_samples(self.source, video), None)
-        return "field order" if first_frame is not None and is_interlaced(first_frame) else None
 
     def _find_content_fault(self) -> str | None:
         if isinstance(self.source, TiffStack) and self.source.is_hyperstack:

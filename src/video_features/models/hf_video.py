@@ -30,7 +30,7 @@ from ..weights import Weights
 from ._library_transforms import get_input_size
 from ._patches import PATCH_STRUCTURE, check_pooled_shape
 from ._transformers import UNSUPPORTED_MODEL_HINTS, EncoderOutput
-from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels, open_checkpoint
+from ._transformers.checkpoint import TransformersCheckpoint, TransformersModel, get_class_labels
 from ._transformers.processors import build_processor_transform, inspect_image_processor
 from .base import ClipModel
 
@@ -334,11 +334,6 @@ class HfVideo(TransformersModel, ClipModel):
         return encoder
 
 
-def inspect_model(settings: Any) -> dict[str, Any]:
-    """Return what the configs of the model in these settings declare, such as its "type" and "frames"."""
-    return open_checkpoint(HfVideo.name, settings, HfVideo.locate_weights(settings)).inspect(_inspect_checkpoint)
-
-
 def _has_normalization(transform: object, settings: HfVideoSettings) -> bool:
     """Return whether a processor's transform already applies the settings `mean` and `std`."""
     if not isinstance(transform, ImageTransform) or settings.mean is None or settings.std is None:
@@ -439,8 +434,6 @@ def _inspect_checkpoint(checkpoint: TransformersCheckpoint) -> dict[str, Any]:
     return {
         "type": config.model_type,
         "frames": getattr(vision, "frames_per_clip", None) or getattr(vision, "num_frames", None),
-        "rotary_side": getattr(vision, "crop_size", None),  # V-JEPA 2's
-        "attention": getattr(vision, "attention_type", None),  # TimeSformer's
         "is_normalized": getattr(vision, "apply_l2norm", False),  # VideoPrism's text-aligned embeddings
         "frames_per_step": tubelet if isinstance(tubelet, int) else tubelet[0],
         "labels": get_class_labels(config, "Classification") if config.model_type in CLASSIFIER_TYPES else None,

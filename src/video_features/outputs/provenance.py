@@ -38,9 +38,10 @@ RECORDED_LIBRARIES = (
     "soxr",
 )
 OPTIONAL_LIBRARIES = ("transformers", "opencv-contrib-python-headless")  # recorded if installed
-# Incremented when a fix of preprocessing, a model or pooling changes features. See `runner.corrections.known_fixes`.
+# Incremented when a fix changes the values of features. See `runner.corrections.known_fixes`.
 REVISION = 15
 FIRST_REVISION = 1
+FIRST_CHECKED_REVISION = 12  # that of 0.15.0; 0.14.0 wrote 11
 REVISION_KEY = "video_features_revision"  # a key of `Provenance.versions`
 # Also a key of `Provenance.versions`. It is recorded because FFmpeg rounds RGB values differently on x86 and ARM.
 ARCHITECTURE_KEY = "architecture"
@@ -180,6 +181,11 @@ class Provenance:
     @property
     def revision(self) -> int:
         return get_revision(self.versions)
+
+    @property
+    def is_uncheckable(self) -> bool:
+        """Whether a release before 0.15.0 has computed the values. Nothing detects the bugs of those releases."""
+        return self.revision < FIRST_CHECKED_REVISION and "video_features" in self.versions
 
     @property
     def model_name(self) -> str:

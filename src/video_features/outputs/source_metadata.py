@@ -21,9 +21,9 @@ OPTIONAL_SOURCE_FIELDS = (
     *("transposed", "sha256", "sample_digest", "relative_path", "former_paths", "columns", "default_name"),
     *("losses", "gaps", "corrections", "uncorrected", "variable_rate", "short_clips"),
 )
-# Incremented when a decoding fix changes the features of some files. Metadata without it is version 1.
+# Both stay as they are: releases up to 0.17 and saved digests read them. A fix raises `REVISION` instead.
 DECODER_VERSION = 2
-RANGE_RULE_VERSION = 2  # incremented when the rule that assigns frames to time ranges changes
+RANGE_RULE_VERSION = 2
 
 
 @dataclass(frozen=True)

@@ -30,6 +30,7 @@ from ..media.video_spec import Video
 from ..messages import Message, Setting, to_message
 from ..model_info.feature_traits import get_traits
 from ..outputs.base import Sink
+from ..outputs.comparison.explain import CONFLICT_HINTS
 from ..outputs.comparison.one_kind import Example
 from ..outputs.comparison.policies import ADD_TO_FOLDER
 from ..outputs.datasets.dataset_sink import DatasetSink
@@ -55,7 +56,7 @@ from ..storage.locks.leases import LeaseHolder
 from ..storage.paths.locations import EMPTY_PATH_MESSAGE, display_location, parse_location
 from ..weights import Weights
 from ..weights.resolve import verify_weights
-from .corrections import DefectChecker
+from .corrections import UNACCEPTED, DefectChecker
 from .resume.known_videos import open_run_index
 from .resume.pending import get_claim_holder, iter_expected_tasks
 from .resume.settings_check import SettingsCheck
@@ -314,11 +315,15 @@ def _count_videos(group: RunGroup, index: OutputIndex, *, verify: bool, is_lates
     for expected, would_skip in zip(
         unsettled, map_concurrently(rerun.skips, unsettled, rerun.concurrency), strict=True
     ):
+        is_missing = expected.saved_video is not None and expected.saved_video.is_missing
+        if is_missing and any(map(rerun.is_unaccepted, expected.outputs)):
+            report.videos += 1  # `_count_other_kinds` counts it as conflicting
+            continue
         if not would_skip:
             undecided.append(expected)
             continue
         _note_losses(report, expected)
-        if expected.saved_video is not None and expected.saved_video.is_missing:
+        if is_missing:
             num_missing += 1
             if any(map(rerun.is_unchecked, expected.outputs)):
                 unchecked.append(expected.video.location)
@@ -460,13 +465,17 @@ class _Rerun:
         check = SettingsCheck(self._provenance, self._verdicts, policy=ADD_TO_FOLDER)
         reasons: dict[str, str] = {}
         for output in self._index.listing.outputs:
-            if not output.entry.names_video or output.model_label != self._label or check.accepts(output.entry):
+            if not output.entry.names_video or output.model_label != self._label:
                 continue
-            conflict = check.comparer.find_conflict(output.entry, Example.from_output(output).open_video)
+            conflict = None
+            if not check.accepts(output.entry):
+                conflict = check.comparer.find_conflict(output.entry, Example.from_output(output).open_video)
             if conflict is not None:
                 if repr(conflict) not in reasons:
                     reasons[repr(conflict)] = check.explain(conflict, output.metadata)
                 yield output, reasons[repr(conflict)]
+            elif self.is_unaccepted(output):
+                yield output, to_message(UNACCEPTED, hints=[CONFLICT_HINTS])
 
     def iter_replaced(self) -> Iterator[ReplacedOutputs]:
         storage = self._sink.storage
@@ -476,6 +485,9 @@ class _Rerun:
 
     def is_unchecked(self, output: SavedOutput) -> bool:
         return output.entry.names_video and self._defects.is_unchecked(output.entry)
+
+    def is_unaccepted(self, output: SavedOutput) -> bool:
+        return output.entry.names_video and self._defects.get_verdict(output.entry) is UNACCEPTED
 
     def get_holder(self, task: Task) -> LeaseHolder | None:
         return get_claim_holder(self._sink, task.name, self._provenance)

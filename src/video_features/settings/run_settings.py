@@ -67,9 +67,9 @@ class RunSettings:
     )
     assume_unchanged: bool = setting(
         False,
-        "Treat existing outputs as up to date if only the code or attributes of your own model have changed, or if "
-        "v-iashin/video_features computed them from re-encoded videos. Later runs remember this choice. Changed "
-        "weights or settings still cause a conflict.",
+        "Treat existing outputs as up to date if only the code or attributes of your own model have changed, if a "
+        "release before 0.15.0 computed them, or if v-iashin/video_features computed them from re-encoded videos. "
+        "Later runs remember this choice. Changed weights or settings still cause a conflict.",
     )
     verify: bool = setting(
         False,

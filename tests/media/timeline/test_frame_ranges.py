@@ -4,7 +4,6 @@ Frames carry their index in their pixels, so the expected values follow from how
 `RANGE_SEEDS=500 pytest tests/media/timeline/test_frame_ranges.py` tries more random cases.
 """
 
-import json
 import math
 import os
 import random
@@ -22,9 +21,7 @@ import pytest
 from plugins import colour
 from support.media.media_files import write_video
 from support.media.numbered_frames import cut_before, numbered, read_index
-from support.running import extract_refused
 from video_features import Features, MediaError, SettingsError, Video, convert, extract, load, plan, read_list
-from video_features.extraction import Window
 
 NTSC, FILM = Fraction(30000, 1001), Fraction(24000, 1001)
 COUNT = 60
@@ -214,58 +211,3 @@ def test_a_slide_belongs_to_every_range_that_shows_it(tmp_path: Path) -> None:
 def test_extraction_total_after_a_gap(tmp_path: Path) -> None:
     video = write_video(tmp_path / "gap.ts", numbered(60), pts=lambda k: k + 1500 * (k >= 20), codec="mpeg2video")
     assert indices(*extracted(Video(video, 61.2, 62), extraction_total=4)) == [32, 37, 42, 47]
-
-
-def as_legacy(root: Path) -> None:
-    """Give the metadata of outputs the form that it had before ranges snapped to frames."""
-    sidecars = list((root / "colour").glob("*.json"))
-    assert sidecars
-    for path in sidecars:
-        record = json.loads(path.read_text())
-        del record["source"]["range_rule"]
-        path.write_text(json.dumps(record))
-
-
-@pytest.mark.slow
-@pytest.mark.sample(ci=3)
-@pytest.mark.parametrize(
-    ("times", "settings", "is_segment", "is_affected"),
-    [
-        ((0.9, 1.08), {"fps": 1}, False, True),  # had frame 37
-        ((0.9, 1.6), {"fps": 1}, False, False),
-        ((0.9, 1.08), {"fps": 1}, True, False),
-        ((1.0003, 2), {}, False, True),  # lacked frame 25
-        ((1.0003, 2), {}, True, True),
-        ((1.01, 2), {}, False, False),
-        ((1.01, 2), {}, True, False),
-        ((1.01, 2), {"fps": 30}, True, False),
-        ((1, 2), {"extraction_total": 4}, False, False),
-        ((1, 2.0003), {}, False, True),  # had frame 50
-        ((1, 2.0003), {"window": 8}, False, False),  # which lay in no window
-        ((1, 2.0003), {"window": 8, "tail": "auto"}, False, False),
-        ((1, 2.0003), {"window": 13, "tail": "auto"}, False, True),
-    ],
-)
-def test_only_stored_outputs_with_wrong_frames_are_reported_and_replaced(
-    video: Path, times: Any, settings: Any, is_segment: bool, is_affected: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    settings = {**settings, "output": video.parent / "out"}
-    if size := settings.pop("window", None):
-        colour.change_stream(
-            monkeypatch, window=Window(size, size, settings.pop("tail", "drop")), collate=lambda items: items[-1]
-        )
-    given = Video(video) if is_segment else Video(video, *times)
-    if is_segment:
-        settings["segments"] = write_table(video.parent / "ranges.csv", video, [(0, 0.4), times])
-
-    def run(**more: Any) -> str:
-        (outcome,) = extract(given, "colour", **settings, **more)
-        return outcome.status
-
-    assert [run(), run()] == ["done", "skipped"]
-    as_legacy(video.parent / "out")
-    if is_affected:
-        assert "wrong frames for the range from" in extract_refused(given, "colour", **settings)
-    else:
-        assert run() == "skipped"
-    assert [run(overwrite=True) for _ in range(2)] == ["done" if is_affected else "skipped", "skipped"]

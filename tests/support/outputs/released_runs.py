@@ -13,7 +13,7 @@ from video_features.cli.main import cli
 
 GOLDEN = Path(__file__).parents[2] / "golden"
 FOLDERS = {"4e76200": GOLDEN / "earlier_runs", "99bda59": GOLDEN / "earlier_runs_99bda59"}
-GIVEN = "--source-fps 25 --weights weights.bin --device cpu"
+GIVEN = "--source-fps 25 --weights weights.bin --device cpu --assume-unchanged"
 COMMANDS = {  # {output folder: the rest of the command}
     "int8": "trouble frames --dtype int8",
     "int8-hdf5": "trouble frames --dtype int8 --format save_hdf5",

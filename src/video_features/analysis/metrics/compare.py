@@ -13,8 +13,6 @@ from ..._utils.data_frames import reject_data_frame
 from ..._utils.hints import names_unsupported_libraries
 from ...errors import SettingsError, pluralize
 from ...messages import Hint, Message
-from ...outputs.legacy_revisions import PWC_WARP_REVISION, has_legacy_i3d_padding, has_legacy_pwc_warp
-from ...outputs.provenance import FIRST_REVISION
 from ...outputs.readers.base import SavedOutput
 from ...outputs.readers.guard_inputs import folder_inputs
 from ...results.time_ranges import has_uneven_steps
@@ -84,7 +82,7 @@ def compare(
         sample_rows: Maximum number of embeddings per set for `kd`, `kad`, `prdc`, `fad_inf` and `inception_score`.
             By default, 10,000.
         ddof: `fd` divides covariances by N − ddof (0 or 1). By default, as in the published metric, or else 1.
-        force: Compare features with different weights or settings, or with a known bug. The result lists these.
+        force: Compare features with different weights or settings. The result lists the mismatches.
         progress: Show progress bars on standard error.
 
     Raises:
@@ -103,9 +101,6 @@ def compare(
     metadata = [side.metadata for side in sets]
     provenance = fake.metadata.made_by[0]
     forced_mismatches = check_comparable(metadata, force)
-    outdated = [caveat for side in sets for caveat in _iter_outdated_caveats(side)]
-    if outdated and not force:
-        raise SettingsError(outdated[0], hints=[Hint("{force} compares them as they are", force=True)])
     metric_classes = _select_metrics(metric_classes, real, fake, has_texts=texts is not None)
     if not metric_classes and output is None:
         raise SettingsError(
@@ -321,8 +316,8 @@ def _iter_caveats(
     for side in sets:
         for remark in side.metadata.remarks:
             yield Message("{}: {}", side.metadata.location, remark)
-    for side in sets:
-        yield from _iter_outdated_caveats(side)
+        if any(provenance.is_uncheckable for provenance in side.metadata.made_by):
+            yield f"{side.metadata.location}: has features from a release before 0.15.0, whose bugs are not checked"
     if any(has_uneven_steps(provenance.settings) for side in sets for provenance in side.metadata.made_by):
         yield (
             "with keyframes or min_change, embeddings cover unequal times but count equally, so the values depend on "
@@ -337,22 +332,6 @@ def _iter_caveats(
             names,
             sample_rows,
             hints=[Hint("raise {sample_rows} to use more")],
-        )
-
-
-def _iter_outdated_caveats(side: ComparedSet) -> Iterator[str]:
-    """Yield warnings about features that an older release computed with a known bug."""
-    legacy = (provenance for provenance in side.metadata.made_by if provenance.revision == FIRST_REVISION)
-    if any(has_legacy_i3d_padding(provenance.feature, provenance.settings) for provenance in legacy):
-        yield (
-            f"{side.metadata.location}: outdated features, so these results are wrong: an older release did not "
-            "pad clips of this length as TensorFlow does. Recompute them with `video-features extract --overwrite`"
-        )
-    legacy = (provenance for provenance in side.metadata.made_by if provenance.revision < PWC_WARP_REVISION)
-    if any(has_legacy_pwc_warp(provenance.weights, provenance.settings) for provenance in legacy):
-        yield (
-            f"{side.metadata.location}: outdated flow features: in an older release, PWC-Net warped without "
-            "align_corners. Recompute them with `video-features extract --overwrite`"
         )
 
 

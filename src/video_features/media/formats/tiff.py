@@ -16,7 +16,7 @@ from ...errors import MediaError, NotApplicableError, one_line_message, pluraliz
 from ...messages import Hint
 from ..identification.identity import Identity
 from ..parsers.tiff_hyperstacks import find_unreadable_shape, select_time_points
-from ..parsers.tiff_pages import build_tiff_header, has_shared_palette, iter_tiff_pages
+from ..parsers.tiff_pages import build_tiff_header, iter_tiff_pages
 from ..source import AudioTrack, ReadOptions
 from ..timeline.segments import Segment
 from .animation import Animation
@@ -83,9 +83,6 @@ class TiffStack(Animation):
 
     def sound_track(self, options: ReadOptions) -> AudioTrack:
         raise NotApplicableError(f"{self.location}: no audio stream in it, only images")
-
-    def has_shared_palette(self) -> bool:
-        return has_shared_palette(self._file, self._all_pages)
 
     def _open_frame(self, k: int) -> PIL.Image.Image:
         """Open a page as the first page of a file, without `Image.seek`.

@@ -1,7 +1,7 @@
 """Lists the pages of a TIFF file without Pillow and without reading any pixels."""
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from typing import IO, Any, NamedTuple
 
@@ -10,9 +10,8 @@ TIFF_BYTE_ORDERS = {b"II*\0": "<", b"MM\0*": ">", b"II+\0": "<", b"MM\0+": ">"} 
 NEW_SUBFILE_TYPE, SUBFILE_TYPE = 254, 255  # the tags that mark previews and masks
 PREVIEW_OR_MASK = 1 | 4  # bits of NEW_SUBFILE_TYPE
 REDUCED_RESOLUTION = 2  # a value of SUBFILE_TYPE
-PHOTOMETRIC, COLOR_MAP = 262, 320  # the tags that say how samples become colors
-WHITE_IS_ZERO, PALETTE_COLOR = 0, 3  # values of PHOTOMETRIC
-MAX_ENTRIES = 1 << 16  # a page has each 16-bit tag at most once
+PHOTOMETRIC = 262  # the tag that says how samples become colors
+WHITE_IS_ZERO = 0  # a value of PHOTOMETRIC
 
 
 def is_tiff(head: bytes) -> bool:
@@ -55,24 +54,6 @@ def build_tiff_header(file: IO[bytes], first_page: int) -> bytes:
     magic = file.read(4)
     layout = _detect_layout(magic)
     return magic + file.read(layout.first_pointer_offset - len(magic)) + struct.pack(layout.pointer_format, first_page)
-
-
-def has_shared_palette(file: IO[bytes], pages: Iterable[int]) -> bool:
-    """Return whether two of the pages at these byte offsets take their colors from one stored color map."""
-    file.seek(0)
-    layout = _detect_layout(file.read(4))
-    seen = set()
-    for position in pages:
-        file.seek(position)
-        count = min(_read_int(file, layout.count_format), MAX_ENTRIES)
-        values = dict(_iter_entries(file.read(count * layout.entry_bytes), layout))
-        if COLOR_MAP not in values or PHOTOMETRIC not in values:
-            continue
-        if struct.unpack_from(f"{layout.byte_order}H", values[PHOTOMETRIC]) == (PALETTE_COLOR,):
-            if values[COLOR_MAP] in seen:
-                return True
-            seen.add(values[COLOR_MAP])
-    return False
 
 
 class _Layout(NamedTuple):

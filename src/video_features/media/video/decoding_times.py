@@ -27,13 +27,11 @@ class DecodingTimes:
 
     Attributes:
         uses_dts: Whether the packets' DTS are the times of the frames.
-        has_corrected: Whether the time of any frame so far differs from its PTS.
     """
 
     def __init__(self, container_format: str, codec: str, *, has_b_frames: bool) -> None:
         lacks_pts = container_format in FORMATS_WITHOUT_PTS
         self.uses_dts = lacks_pts and codec in FREELY_REORDERED_CODECS
-        self.has_corrected = False
         self._may_be_packed = lacks_pts and codec == "mpeg4" and has_b_frames
         self._follows_packets = self.uses_dts or (has_b_frames and codec in FREELY_REORDERED_CODECS)
         self._packets = deque[_Packet](maxlen=MAX_DELAYED_FRAMES)
@@ -60,16 +58,14 @@ class DecodingTimes:
             pts: The PTS of the packet that held the frame.
             dts: The DTS of the packet after which the decoder returned the frame. None at the end of the stream.
         """
-        ticks = None
         if self._may_be_packed:  # DivX and Xvid may put two frames in one packet
-            ticks = self._take_packed_time(pts, dts)
-        elif self._follows_packets:  # frames take the packets' times in decoding order
-            packet = self._take_packet(pts, dts)
-            if packet is not None:
-                ticks = packet.dts if self.uses_dts else packet.pts
-        if ticks is not None and ticks != pts:
-            self.has_corrected = True
-        return ticks
+            return self._take_packed_time(pts, dts)
+        if not self._follows_packets:
+            return None
+        packet = self._take_packet(pts, dts)  # frames take the packets' times in decoding order
+        if packet is None:
+            return None
+        return packet.dts if self.uses_dts else packet.pts
 
     def _take_packed_time(self, pts: int | None, dts: int | None) -> int | None:
         """Return a frame's time from its DTS. FFmpeg's PTS is wrong if DivX or Xvid has packed two frames together."""

@@ -12,7 +12,6 @@ from ...results.vectors import SHOTS, SPEECH
 from ...settings.shared import Effect, get_effect
 from ...storage.file_versions import is_unchanged
 from ..code_versions import agree_across_schemes, list_equivalent_settings, signatures_agree
-from ..legacy_revisions import RECORDING_CHANGES
 from ..metadata_format import get_former_defaults
 from ..provenance import OutputMetadata, Provenance
 from ..stored_texts import ContentKind, WeightsName, get_content_kind
@@ -79,7 +78,7 @@ def _diff_values(first: Provenance, other: Provenance, own_names: Container[str]
     one, two = _get_actual_values(first), _get_actual_values(other)
     if one == two:
         return []
-    same = {*list_equivalent_settings(first, other), *_list_legacy_equivalents(first, other)}
+    same = list_equivalent_settings(first, other)
     linked_one, linked_two = one | first.counts_as, two | other.counts_as
     defaults_one, defaults_two = _get_omitted_defaults(first), _get_omitted_defaults(other)
     differences = []
@@ -127,16 +126,6 @@ def _get_effect(name: str, provenance: Provenance) -> Effect:
 
 def _is_table(segments: object) -> bool:
     return get_content_kind(segments) is ContentKind.TABLE
-
-
-def _list_legacy_equivalents(first: Provenance, other: Provenance) -> list[str]:
-    """Return the settings that older releases recorded in another way. `runner.corrections` checks their values."""
-    older, newer = sorted([first, other], key=lambda provenance: provenance.revision)
-    return [
-        change.setting
-        for change in RECORDING_CHANGES
-        if older.revision < change.revision <= newer.revision and change.applies_to(newer.feature, newer.settings)
-    ]
 
 
 def _get_omitted_defaults(provenance: Provenance) -> dict[str, Any]:

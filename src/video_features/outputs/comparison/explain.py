@@ -5,16 +5,14 @@ from pathlib import Path
 from typing import Any
 
 from ..._utils.option_names import ALL_ALIASES
-from ...media.file_kinds import RAW_H26X_SUFFIXES
 from ...messages import AnyHint, Hint, Message, Setting, either, join_messages
 from ...settings.player_defaults import AS_STORED_VALUES, AUTO, resolve_auto
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...settings.vision_language_settings import COLUMN_ORDER, SERVED
 from ...weights.resolve import RAFT_ORIGINALS
 from ..code_versions import get_code_settings, has_other_scheme, is_same_code, signatures_agree
-from ..legacy_revisions import RAW_STREAM_REVISION
 from ..model_signature import hash_parts, list_changed_parts
-from ..provenance import OutputMetadata, Provenance, get_revision
+from ..provenance import OutputMetadata, Provenance
 from ..stored_texts import Configuration, ContentKind, WeightsName, get_content_kind
 from .differences import FAST, RESULTS, SERVED_MODEL, TIME_STEPS, Difference, diff
 
@@ -72,11 +70,6 @@ def explain_conflict(
     `from_clone` means that some settings come from the config in a clone of v-iashin/video_features.
     """
     by_name = {difference.name: difference for difference in differences}
-    if SOURCE_FPS in by_name and may_have_collapsed_rate(stored):
-        return Message(
-            "was extracted with another {source_fps}, or by an older release that read this raw stream incorrectly",
-            hints=[CONFLICT_HINTS],
-        )
     settings = _select_settings(differences)
     if settings:
         return _explain_settings(settings, stored, current, from_clone=from_clone)
@@ -214,12 +207,6 @@ def _describe_other_source(stored: Provenance, current: Provenance) -> Message |
     return Message(
         "was extracted with a local model", hints=[either(Hint("remove {server} to resume"), *CONFLICT_HINTS)]
     )
-
-
-def may_have_collapsed_rate(stored: OutputMetadata) -> bool:
-    """Older releases saved a raw stream's rate as measured from wrong frame times, so it must not be suggested."""
-    is_raw_stream = stored.source.path.lower().endswith(RAW_H26X_SUFFIXES)
-    return is_raw_stream and get_revision(stored.provenance.versions) < RAW_STREAM_REVISION
 
 
 def _find_objection(stored: Provenance, current: Provenance) -> str:

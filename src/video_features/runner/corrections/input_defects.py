@@ -19,6 +19,7 @@ from ...settings.shared import is_shared
 from ...storage.paths.locations import is_remote
 from .video_probe import VideoProbe
 
+BROADCAST_SUFFIXES = (".m2t", ".m2ts", ".m3u", ".m3u8", ".mpeg", ".mpg", ".mts", ".tp", ".trp", ".ts")
 UNCHECKED_SUFFIXES = (".asf", ".mxf", ".oga", ".ogg", ".ogv", ".opus", ".wma", ".wmv")  # their holes went unreported
 QUALITY_TOLERANCE = 1e-3  # of measures from 0 to 1, which may be stored as float16
 
@@ -182,3 +183,48 @@ def has_other_quality(probe: VideoProbe, features: Features) -> bool:
         old[name].shape != new[name].shape or not np.allclose(old[name], new[name], rtol=0, atol=QUALITY_TOLERANCE)
         for name in ("sharpness", "borders")
     )
+
+
+def applies_container_crop(extractor: ExtractorCore) -> bool:
+    return extractor.read_options.container_crop
+
+
+def was_cropped(metadata: Mapping[str, Any]) -> bool:
+    """Return whether an output has `container_crop`. One without it counts as done if its video declares no crop."""
+    return bool(metadata.get("settings", {}).get("container_crop"))
+
+
+def cropped_off_chroma_grid(probe: VideoProbe, features: Features) -> bool:
+    """Return whether the container's crop starts between two color samples."""
+    # These modules import FFmpeg.
+    from ...media.rendering.alpha import decode_first_frame
+    from ...media.rendering.chroma_grid import is_on_chroma_grid
+    from ...media.rendering.container_crop import NO_MARGINS, find_container_crop
+    from ...media.video.video_track import VideoFileTrack
+
+    options = probe.extractor.read_options
+    with probe.task.open(probe.source_fps) as source:
+        track = source.frame_track(options)
+        if not isinstance(track, VideoFileTrack):
+            return False
+        margins = find_container_crop(track.container, track.stream)
+        if margins == NO_MARGINS:
+            return False
+        frame = decode_first_frame(track.container, track.stream)
+    is_interlaced = bool(frame.interlaced_frame) and options.deinterlace is not True
+    return not is_on_chroma_grid(frame.format, margins.left, margins.top, is_interlaced=is_interlaced)
+
+
+def lost_moved_streams(probe: VideoProbe, features: Features) -> bool:
+    """Return whether a broadcast changes the ID of a stream that the model reads, within the output's range."""
+    # These modules import FFmpeg.
+    from ...media.containers.file_track import FileTrack
+    from ...media.containers.stream_ids import list_moved_packets, reaches_any
+
+    if is_remote(probe.task.video.path):
+        return False
+    with probe.open_header() as source:
+        tracks = [track for track in probe.extractor.sampler(source).tracks if isinstance(track, FileTrack)]
+        moved = [seconds for track in tracks for seconds in list_moved_packets(track)]
+    segment = probe.task.video.segment
+    return bool(moved) if segment is None else reaches_any(segment, moved)

@@ -29,16 +29,11 @@ class SharedSource:
 
 @dataclass(frozen=True)
 class VideoProbe:
-    """A video, the extractor that would process it, and the frame rate to assume if it is an image sequence.
-
-    Attributes:
-        recomputed_verdicts: The cache of `differs_when_recomputed`. The videos of one run and extractor share it.
-    """
+    """A video, the extractor that would process it, and the frame rate to assume if it is an image sequence."""
 
     task: Task
     extractor: ExtractorCore
     source_fps: float | None
-    recomputed_verdicts: dict[str, bool]
     shared: SharedSource | None = None
 
     def open_header(self) -> AbstractContextManager[MediaSource]:

@@ -21,7 +21,7 @@ from ...outputs.set_aside import Leftovers
 from ...settings import RunSettings
 from ...storage import Storage, open_storage
 from ...storage.paths.locations import Location, display_location, parse_location
-from .folder_survey import DifferingOutput, ModelFolder, is_decoded_alike
+from .folder_survey import UNACCEPTED_REASON, DifferingOutput, ModelFolder, is_decoded_alike
 from .resume_options import find_way_to_resume
 from .run_inputs import RunInputs
 
@@ -106,6 +106,8 @@ def _format_item(names: Sequence[str], cause: str) -> Message:
 
 def _list_special_ways(reasons: Sequence[Message]) -> list[Way]:
     """Return what the reasons offer besides another folder and `overwrite`, such as `assume_unchanged`."""
+    if any(reason is not UNACCEPTED_REASON for reason in reasons):  # accepting the old outputs would not be enough
+        reasons = [reason for reason in reasons if reason is not UNACCEPTED_REASON]
     hints = (hint for reason in reasons for group in reason.hints if OVERWRITE_HINT in group for hint in group)
     return [Way(hint, _list_complete_settings(hint)) for hint in dict.fromkeys(hints) if hint not in CONFLICT_HINTS]
 
@@ -141,9 +143,9 @@ def _find_way_to_resume(
     models: Sequence[ModelFolder], differing: Sequence[DifferingOutput], inputs: RunInputs | None
 ) -> Way | None:
     """Return the options with which every model of the run continues its folder, if there are any."""
-    conflicts = [(one.model, one.reason) for one in differing if one.output.entry.kind_text]
-    if not all(isinstance(reason, Conflict) for _, reason in conflicts):  # no options mend a defect
-        return None
+    reasons = [one.reason for one in differing if one.output.entry.kind_text]
+    if not all(isinstance(reason, Conflict) or reason is UNACCEPTED_REASON for reason in reasons):
+        return None  # no options mend a defect
     all_options, unchanged = [], []
     for model in models:
         assert not isinstance(model.saved_kind, Mixture)
@@ -155,7 +157,8 @@ def _find_way_to_resume(
         options = model.settings.find_resume_options(model.saved_kind, keeps_decoding=is_decoded_alike(model, inputs))
         if options is None:
             return None
-        if model.reencoding_setting is not None and (options.to_set or options.to_remove):
+        has_uncheckable = any(one.entry.kind.provenance.is_uncheckable for one in model.with_metadata)
+        if (model.reencoding_setting is not None or has_uncheckable) and (options.to_set or options.to_remove):
             options.to_set.append(Setting("assume_unchanged", True))
         all_options.append(options)
     return find_way_to_resume(all_options, unchanged)

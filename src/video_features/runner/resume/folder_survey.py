@@ -26,7 +26,7 @@ from ...outputs.readers.layouts.reference_outputs import ReferenceOutput
 from ...outputs.readers.videos.relation import relate
 from ...outputs.set_aside import has_values
 from ...settings.reference_config import IGNORE_CLONE_HINT, MODEL_DEFAULTS
-from ..corrections import SharedSource
+from ..corrections import UNACCEPTED, SharedSource
 from .bare_arrays import describe_other_inputs, find_foreign_setting, find_mismatch, infer_reference_provenance
 from .missing_namesakes import is_of_missing_namesake
 from .run_inputs import RunInputs, iter_saved_videos
@@ -44,6 +44,7 @@ MAX_QUICKLY_CHECKED = 100  # videos that are opened only to shorten a hint
 REENCODING_SETTINGS = ("extraction_fps", "extraction_total")
 ACCEPTS_REENCODING = "accepts re-encoded arrays"  # a question in the `VerdictLog`
 ACCEPT_MIXTURE_HINT = Hint("accept the mixture with {assume_unchanged}", assume_unchanged=True)
+UNACCEPTED_REASON = to_message(UNACCEPTED, hints=[either(ACCEPT_MIXTURE_HINT, *CONFLICT_HINTS)])
 
 
 @dataclass(eq=False)
@@ -212,6 +213,8 @@ class FolderSurvey:
         defect = self._find_defect(output, video, model.extractor)
         if defect is None:
             return None
+        if defect is UNACCEPTED:
+            return DifferingOutput(model, output, UNACCEPTED_REASON)
         return DifferingOutput(model, output, Message("has a defect: {}", defect, hints=[CONFLICT_HINTS]))
 
     def _find_defect(self, output: SavedOutput, video: SharedSource | None, extractor: ExtractorCore) -> str | None:

@@ -6,7 +6,7 @@ from ...messages import Message, Setting, either
 from ...outputs.comparison.comparer import Comparer, Conflict, find_conflicts
 from ...outputs.comparison.decoding import OpenVideo
 from ...outputs.comparison.differences import Difference
-from ...outputs.comparison.explain import CONFLICT_HINTS, SOURCE_FPS, explain_conflict, may_have_collapsed_rate
+from ...outputs.comparison.explain import CONFLICT_HINTS, SOURCE_FPS, explain_conflict
 from ...outputs.comparison.policies import REUSE, Policy
 from ...outputs.file_names import get_model_folder
 from ...outputs.provenance import OutputMetadata, Provenance
@@ -86,7 +86,7 @@ class SettingsCheck:
         if options is None:
             return message
         if any(difference.name == SOURCE_FPS for difference in conflict.differences):
-            if stored.source.fps is None or may_have_collapsed_rate(stored):
+            if stored.source.fps is None:
                 return message
             options.to_set.append(Setting(SOURCE_FPS, stored.source.fps))  # a setting of the run, so without a prefix
         way = find_way_to_resume([options], [options.requested.settings])

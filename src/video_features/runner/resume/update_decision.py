@@ -204,7 +204,9 @@ class UpdateDecider:
         self.context = context
         self.fingerprints = LegacyFingerprints(context.sink.storage)
         self.verdicts = VerdictLog(context.sink.storage, is_read_only=is_dry_run)
-        self.defects = DefectChecker(context.run.source_fps, self.verdicts)
+        self.defects = DefectChecker(
+            context.run.source_fps, self.verdicts, assume_unchanged=context.run.assume_unchanged
+        )
         self.settings_checks = {
             extractor.name: SettingsCheck(
                 context.provenance[extractor.name], self.verdicts, self._get_requested(extractor)

@@ -115,10 +115,6 @@ class CatalogEntry(NamedTuple):
         return self.path not in ("", self.stem)
 
     @property
-    def has_duration(self) -> bool:
-        return self.get_source_field("duration_seconds") is not None
-
-    @property
     def has_losses(self) -> bool:
         """Whether frames or audio of the video could not be decoded."""
         return bool(self.kind_text) and "losses" in self.kind.source_fields
