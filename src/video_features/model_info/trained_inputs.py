@@ -50,7 +50,8 @@ TRAINED_RATES = {
     # The model for Something-Something V2 got 16 frames of a video that lasts about 4 s.
     "videomae_v2": {"*_ssv2": TrainedRate(4, 4), "*": TrainedRate(7.5, 7.5)},
 }
-# The normalization and size that these families have if the settings are None. Their defaults differ from that.
+# The normalization and size that these families have if the settings are None: those of their usual extraction scripts.
+# The families build their transforms from this table. Their defaults differ from it.
 UNSET_PIXEL_SETTINGS: dict[str, dict[str, Any]] = {
     "i3d_resnet50": {"mean": (0.5, 0.5, 0.5), "std": (0.5, 0.5, 0.5)},
     "s3d": {"mean": (0, 0, 0), "std": (1, 1, 1), "resize": "224"},
@@ -64,6 +65,11 @@ def get_trained_rate(feature: str, model_name: str) -> TrainedRate | None:
         if fnmatchcase(model_name, pattern):
             return rate
     return None
+
+
+def get_unset_normalization(feature: str) -> dict[str, Any]:
+    """Return the `mean` and `std` of the family's `ImageTransform`."""
+    return {name: tuple(map(float, UNSET_PIXEL_SETTINGS[feature][name])) for name in ("mean", "std")}
 
 
 def list_redundant_settings(feature: str, settings: Mapping[str, Any]) -> list[str]:

@@ -203,4 +203,4 @@ def _format_entry(entry: Entry) -> list[str]:
     else:
         size_text = f"{entry.megabytes / 1000:.1f} GB"
     license_text = f"{entry.license} (gated)" if entry.is_gated else entry.license
-    return [entry.name, entry.dimension, size_text, license_text, f"{entry.feature} {entry.model}"]
+    return [entry.name, entry.describe_dimension(), size_text, license_text, f"{entry.feature} {entry.model}"]

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from ..extraction import ModelCard, Paper, Training, from_pil
 from ..extraction.layers.selection import ModelStructure
+from ..model_info.model_catalog import get_dimension
 from ..model_info.model_facts import ModelFacts
 from ..settings import FrameSettings, ResizeSettings, optional_setting, setting
 from ..weights import Weights, disk_cached, sha256_prefix_from_url
@@ -33,7 +34,14 @@ PAPER = Paper(
     year=2016,
     url="https://arxiv.org/abs/1512.03385",
 )
-DIMENSIONS = {"resnet18": 512, "resnet34": 512, "resnet50": 2048, "resnet101": 2048, "resnet152": 2048}
+BASIC, BOTTLENECK = 512, get_dimension("resnet")  # the dimension for each type of block
+DIMENSIONS = {
+    "resnet18": BASIC,
+    "resnet34": BASIC,
+    "resnet50": BOTTLENECK,
+    "resnet101": BOTTLENECK,
+    "resnet152": BOTTLENECK,
+}
 
 
 class ResNet(FrameModel):
@@ -67,7 +75,7 @@ class ResNet(FrameModel):
 
     @property
     def dimension(self) -> int:  # type: ignore[override]  # a property, so that a subclass can declare its own
-        return DIMENSIONS.get(self.model_name, 2048)  # a subclass may add models, such as ResNeXt
+        return DIMENSIONS.get(self.model_name, BOTTLENECK)  # a subclass may add models, such as ResNeXt
 
     @classmethod
     def list_models(cls) -> list[str]:

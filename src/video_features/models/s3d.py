@@ -20,7 +20,9 @@ from ..extraction import ImageTransform, ModelCard, Paper, Training
 from ..extraction.layers.selection import ModelStructure
 from ..extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ..messages import Message
+from ..model_info.model_catalog import get_dimension
 from ..model_info.model_facts import ModelFacts
+from ..model_info.trained_inputs import UNSET_PIXEL_SETTINGS, get_unset_normalization
 from ..settings import setting
 from ..settings.player_defaults import AUTO
 from ..settings.shared import Group
@@ -83,7 +85,10 @@ class TrainedTransform(S3DTransform):
 
 
 TRAINED_TRANSFORM = TrainedTransform(
-    resize=(SHORTER_SIDE,), interpolation=BILINEAR_WITHOUT_ANTIALIASING, crop=(224, 224)
+    resize=(SHORTER_SIDE,),
+    interpolation=BILINEAR_WITHOUT_ANTIALIASING,
+    crop=(CROP, CROP),
+    **get_unset_normalization("s3d"),
 )
 
 
@@ -91,10 +96,15 @@ class S3D(ClipModel):
     name = "s3d"
     model_facts = ModelFacts(shares_gpu=True, is_cpu_tuned=True, convolves_in_tf32=True, fp16_models=("s3d",))
     structure = ModelStructure(published_name=to_kylemin_module)
-    dimension = 1024
+    dimension = get_dimension("s3d")
     loops_short_videos = True  # its training follows I3D's
     # The reference's transform. The defaults of `mean` and `std` change its range.
-    transform = S3DTransform(resize=(224,), interpolation=BILINEAR_WITHOUT_ANTIALIASING, crop=(224, 224))
+    transform = S3DTransform(
+        resize=(int(UNSET_PIXEL_SETTINGS["s3d"]["resize"]),),
+        interpolation=BILINEAR_WITHOUT_ANTIALIASING,
+        crop=(CROP, CROP),
+        **get_unset_normalization("s3d"),
+    )
     weights = Weights(
         url=f"{REFERENCE_WEIGHTS_URL}s3d/checkpoint/S3D_kinetics400_torchified.pt",
         git_blob="65b27cbb412937b3dd705f4216cb822d679535df",

@@ -32,6 +32,7 @@ from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...extraction.stream import flatten_streams
 from ...media.timeline.windows import FlowWindow
 from ...messages import Hint, Message, Setting, join_messages
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
 from ...runtimes.thread_pools import single_threaded_opencv
 from ...settings import Bounds, setting
@@ -223,7 +224,7 @@ class I3D(ClipModel):
         super().__init__(settings, predict=predict)
         self.model_name = CHECKPOINTS[settings.checkpoint]
         self.files = settings.weights or {}
-        self.dimension = 400 if settings.logits else 1024
+        self.dimension = 400 if settings.logits else get_dimension("i3d")
         self.transform = preprocess_rgb
         if settings.preprocessing == "torch":
             self.transform = replace(preprocess_rgb, interpolation=BILINEAR_WITHOUT_ANTIALIASING)

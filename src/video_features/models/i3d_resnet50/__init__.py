@@ -15,7 +15,9 @@ from typing import TYPE_CHECKING
 from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, StreamFields, Training
 from ...messages import Message
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
+from ...model_info.trained_inputs import get_unset_normalization
 from ...settings import setting
 from ...settings.trained_settings import TrainedRateSettings, mean_setting, std_setting
 from ...settings.visual_settings import check_crop_size, step_size_setting
@@ -52,10 +54,10 @@ MIN_CROP = 32  # the model's total stride
 class I3DResNet50(ClipModel):
     name = "i3d_resnet50"
     model_facts = ModelFacts(is_cpu_tuned=True, convolves_in_tf32=True)
-    dimension = 2048
+    dimension = get_dimension("i3d_resnet50")
     loops_short_videos = True  # video-nonlocal-net, customized_video_io.cc
     transform = ImageTransform(  # the script's range, which the defaults of `mean` and `std` replace
-        resize=(256, 340), interpolation="lanczos", crop=(224, 224), mean=(0.5, 0.5, 0.5), std=(0.5, 0.5, 0.5)
+        resize=(256, 340), interpolation="lanczos", crop=(224, 224), **get_unset_normalization("i3d_resnet50")
     )
     weights = WEIGHTS
     card = ModelCard(

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, ClassVar, NamedTuple
 from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
 from ...settings import setting
 from ...settings.trained_settings import TrainedRateSettings
@@ -76,7 +77,7 @@ class R2Plus1D(ClipModel):
     name = "r21d"
     model_facts = ModelFacts(shares_gpu=True, is_cpu_tuned=True, convolves_in_tf32=True)
     structure = ModelStructure(feature_maps="layer4")
-    dimension = 512
+    dimension = get_dimension("r21d")
     transform = ImageTransform(
         resize=(128, 171),
         interpolation=BILINEAR_WITHOUT_ANTIALIASING,

@@ -35,6 +35,7 @@ from ...media.timeline.shot_boundaries import (
     split_long_shot,
 )
 from ...messages import Hint, Message
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
 from ...settings import Bounds, VisualSettings, setting
 from ...settings.feature_settings import processing_setting
@@ -170,7 +171,7 @@ class Shots(ModelFamily):
         fast_settings={"window_frames": FAST_WINDOW, "shrink_yuv": True},
     )
     card = CARD
-    dimension = 2
+    dimension = get_dimension("shots")
     # A third party's copy: the authors only publish TensorFlow weights.
     weights: ClassVar = {MODEL_NAME: replace(WEIGHTS, repository="ByteDance/shot2story", filenames=(FILE,))}
     selects_model = False

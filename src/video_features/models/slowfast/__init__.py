@@ -25,6 +25,7 @@ from ...extraction.layers.selection import ModelStructure
 from ...extraction.preprocessing.array_ops import repeat_last
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
 from ...settings import ClipSettings, ResizeSettings, setting
 from ...settings.visual_settings import auto_tail_setting, check_crop_size
@@ -134,7 +135,7 @@ class SlowFastFamily(ClipModel):
     structure = ModelStructure(
         feature_maps={"slow": "slow.layer4", "fast": "fast.layer4"}, published_name=_get_published_name
     )
-    dimension = 2304
+    dimension = get_dimension("slowfast")
     card = CARD
     weights: ClassVar = {  # both pytorchvideo and PySlowFast release them under Apache 2.0
         name: Weights(

@@ -19,6 +19,7 @@ from ...errors import SettingsError, missing_extra_message
 from ...extraction import AudioWindow, ExtractorCore, ModelCard, Paper, Stream, StreamFields, Training, Window
 from ...extraction.sampling.adaptive_audio_sampler import AudioSplitting
 from ...extraction.time_steps import TimedEmbedding
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
 from ...runtimes.base import Array, Session
 from ...settings import AudioSettings, setting
@@ -139,7 +140,7 @@ class Speech(TransformersModel, AudioModel):
     weights = CHECKPOINTS
     Settings = SpeechSettings
     settings: SpeechSettings
-    dimension = 1
+    dimension = get_dimension("speech")
     stream_class = SpeechStream
 
     def __init__(self, settings: SpeechSettings, *, predict: bool = False) -> None:

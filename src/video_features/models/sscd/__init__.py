@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ...extraction import ImageTransform, ModelCard, Paper, Training
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
 from ...settings import FrameSettings, ResizeSettings
 from ...weights import Weights
@@ -35,7 +36,7 @@ WEIGHTS = {"disc_mixup": Weights(url=URL, has_unique_name=True, license="mit", p
 class SSCD(FrameModel):
     name = "sscd"
     model_facts = ModelFacts(shares_gpu=True, convolves_in_tf32=True)
-    dimension: int = 512
+    dimension: int = get_dimension("sscd")
     transform = ImageTransform(resize=(320, 320), mean=(0.485, 0.456, 0.406), std=(0.229, 0.224, 0.225))
     is_normalized = True
     weights = WEIGHTS

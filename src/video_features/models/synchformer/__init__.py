@@ -17,6 +17,7 @@ from ...errors import SettingsError
 from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.layers.selection import ModelStructure
 from ...messages import Hint, Message
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
 from ...settings import ClipSettings, ResizeSettings, setting
 from ...settings.visual_settings import auto_tail_setting, check_crop_size
@@ -50,7 +51,7 @@ class Synchformer(ClipModel):
     name = "synchformer"
     model_facts = ModelFacts(convolves_in_tf32=True)
     structure = ModelStructure(feature_maps="norm")
-    dimension = (8, 768)
+    dimension = get_dimension("synchformer")
     transform = ImageTransform(
         resize=(SIDE,), interpolation="bicubic", crop=(SIDE, SIDE), mean=(0.5, 0.5, 0.5), std=(0.5, 0.5, 0.5)
     )

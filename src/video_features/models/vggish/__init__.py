@@ -26,6 +26,7 @@ from ...extraction import AudioWindow, ModelCard, Paper, Stream, Training, Windo
 from ...extraction.layers.selection import OutputSelection
 from ...media.timeline.frame_rates import as_fraction
 from ...messages import Message
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
 from ...settings import AudioSettings, Bounds, setting
 from ...settings.player_defaults import AUTO
@@ -117,7 +118,7 @@ class VGGish(AudioModel):
         convolves_in_tf32=True,
     )
     card = CARD
-    dimension = 128
+    dimension = get_dimension("vggish")
     weights: ClassVar = {
         name: Weights(
             url=url,

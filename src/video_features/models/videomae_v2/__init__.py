@@ -21,7 +21,9 @@ from ...extraction import ImageTransform, ModelCard, Paper, Training
 from ...extraction.preprocessing.image_transform import with_sizes
 from ...extraction.preprocessing.resizing import BILINEAR_WITHOUT_ANTIALIASING
 from ...messages import Hint, Message
+from ...model_info.model_catalog import get_dimension
 from ...model_info.model_facts import ModelFacts
+from ...model_info.trained_inputs import get_unset_normalization
 from ...settings import setting
 from ...settings.trained_settings import TrainedRateSettings, mean_setting, std_setting
 from ...settings.visual_settings import check_crop_size, step_size_setting
@@ -61,6 +63,7 @@ CARD = ModelCard(
     ),
 )
 GIANT = "vit_giant_patch14_224"
+GIANT_WIDTH = get_dimension("videomae_v2")
 SSV2 = "_ssv2"  # suffix of the models fine-tuned on Something-Something V2
 
 
@@ -75,14 +78,14 @@ class ModelVariant:
 
 VARIANTS = {
     GIANT: ModelVariant(
-        "mae-g/vit_g_hybrid_pt_1200e_k710_ft.pth", 2_030_000_000, 1408, "UnlabeledHybrid, then Kinetics-710"
+        "mae-g/vit_g_hybrid_pt_1200e_k710_ft.pth", 2_030_000_000, GIANT_WIDTH, "UnlabeledHybrid, then Kinetics-710"
     ),
     "vit_base_patch16_224": ModelVariant("distill/vit_b_k710_dl_from_giant.pth", 174_000_000, 768),
     "vit_small_patch16_224": ModelVariant("distill/vit_s_k710_dl_from_giant.pth", 44_000_000, 384),
     GIANT + SSV2: ModelVariant(
         "mae-g/vit_g_hybrid_pt_1200e_ssv2_ft.pth",
         2_024_000_000,
-        1408,
+        GIANT_WIDTH,
         "UnlabeledHybrid, then Something-Something V2",
         "5a210a92f035dff30c53b46157b612e7a1a5d3c99700e1b2d71da5c399ca7e70",
     ),
@@ -116,7 +119,9 @@ class VideoMaeV2(ClipModel):
     model_facts = ModelFacts(convolves_in_tf32=True)
     card = CARD
     # Ignores the aspect ratio. The defaults of `mean` and `std` add the normalization.
-    transform: ImageTransform = ImageTransform(resize=(SIDE, SIDE), interpolation=BILINEAR_WITHOUT_ANTIALIASING)
+    transform: ImageTransform = ImageTransform(
+        resize=(SIDE, SIDE), interpolation=BILINEAR_WITHOUT_ANTIALIASING, **get_unset_normalization("videomae_v2")
+    )
     weights: ClassVar = {
         name: Weights(
             repository="OpenGVLab/VideoMAE2",
