@@ -14,6 +14,7 @@ from video_features.cli import completion
 from video_features.cli.main import cli
 from video_features.models import clip, raft, registry, resnet
 from video_features.models import timm as timm_family
+from video_features.storage.caches import disk_cache
 
 
 def items(*words: str) -> list[CompletionItem]:
@@ -97,13 +98,12 @@ def test_an_unknown_feature_is_no_error() -> None:
 def test_library_models_complete_once_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TORCH_HOME", str(tmp_path))
     with monkeypatch.context() as patch:
-        patch.delitem(sys.modules, "timm")
+        patch.setattr(disk_cache, "code_digest", lambda module: "an empty cache")
         patch.setattr(timm_family, "_list_names", lambda: timm.list_models("resnet*"))
         assert completed("extract", "timm", "--model", "resnet5") == []
         assert timm_family.Timm.list_models() == timm.list_models("resnet*")
         patch.setattr(timm_family, "_list_names", None)
         assert "resnet50" in completed("extract", "timm", "--model", "resnet5")
-    timm_family._list_names.cache_clear()
     assert "resnet50.a1_in1k" in timm_family.Timm.list_models()
 
 
@@ -140,3 +140,11 @@ def test_bash_completion_imports_no_model_libraries(tmp_path: Path) -> None:
         "complete -o nosort -F _video_features_completion video-features",
         "resnet18 resnet101 resnet152",
     ], run.stderr
+
+
+def test_model_that_the_user_registers_in_timm_is_listed(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "resnet18" in timm_family.Timm.list_models()
+    monkeypatch.setattr(timm, "list_models", lambda: ["mine"])
+    monkeypatch.setattr(timm, "is_model", lambda name: True)
+    monkeypatch.setattr(timm, "model_entrypoint", lambda name: completed)
+    assert "mine" in timm_family.Timm.list_models()

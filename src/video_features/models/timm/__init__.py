@@ -117,6 +117,17 @@ class TimmSettings(FrameSettings, ResizeSettings):
         complete_patch_settings(self)
 
 
+def _is_user_registered(name: str) -> bool:
+    """Return whether the user's program added this model to timm. Such a model must stay out of the disk cache."""
+    timm = sys.modules.get("timm")
+    return timm is not None and timm.is_model(name) and not timm.model_entrypoint(name).__module__.startswith("timm.")
+
+
+def _has_user_models() -> bool:
+    timm = sys.modules.get("timm")
+    return timm is not None and any(map(_is_user_registered, timm.list_models()))
+
+
 class Timm(FrameModel):
     name = "timm"
     model_facts = ModelFacts(
@@ -164,7 +175,7 @@ class Timm(FrameModel):
         return _Architecture(self.timm_name, self.settings.model_kwargs or {}, self.configuration)
 
     @staticmethod
-    @disk_cached("timm", unless=lambda: "timm" in sys.modules)  # the user's program may have registered custom models
+    @disk_cached("timm", unless=_has_user_models)
     def list_models() -> list[str]:
         """Return all architectures, and `architecture.tag` for each of their published weights."""
         return _list_names()
@@ -253,31 +264,34 @@ class Timm(FrameModel):
         return build_feature_model(model, predict=self.predicts, patches=patches)
 
 
-@cache
 def _list_names() -> list[str]:
     import timm
 
     return sorted({*timm.list_models(), *timm.list_pretrained()})
 
 
-def _is_user_registered(name: str) -> bool:
-    """Return whether the user's program added this model to timm. Such a model must stay out of the disk cache."""
-    timm = sys.modules.get("timm")
-    return timm is not None and timm.is_model(name) and not timm.model_entrypoint(name).__module__.startswith("timm.")
-
-
-# Skip the disk cache once timm is imported. The lookup is then instant, and listing all models would otherwise write
-# one cache file per model.
-@disk_cached("timm", unless=lambda name: "timm" in sys.modules)
 def _inspect_weights(name: str) -> dict[str, Any]:
     """Return the download location, license and origin of a timm model's pretrained weights."""
+    if _is_user_registered(name) and name in _list_names():
+        return _read_pretrained_config(name)
+    by_name = _inspect_all_weights()
+    if name not in by_name:
+        raise SettingsError(
+            unknown_name_message(Message("timm {model_name}"), name, list(by_name), see="video-features models timm")
+        )
+    return by_name[name]
+
+
+# One cache entry has all models, since listing their weights would otherwise write thousands of files.
+@cache
+@disk_cached("timm", unless=_has_user_models)
+def _inspect_all_weights() -> dict[str, dict[str, Any]]:
+    return {name: _read_pretrained_config(name) for name in _list_names()}
+
+
+def _read_pretrained_config(name: str) -> dict[str, Any]:
     import timm
 
-    names = _list_names()
-    if name not in names:
-        raise SettingsError(
-            unknown_name_message(Message("timm {model_name}"), name, names, see="video-features models timm")
-        )
     config = timm.get_pretrained_cfg(name, allow_unregistered=False)
     papers = config.paper_ids or ""
     return {
