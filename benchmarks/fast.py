@@ -21,7 +21,6 @@ import numpy.typing as npt
 import speech_recordings
 import torch
 from huggingface_hub import hf_hub_download
-from speed import count_shared_cuts
 
 from video_features import Extractor, Video, load
 
@@ -50,6 +49,7 @@ TAKES = (
 )
 MONTAGE_CUTS = 100
 MONTAGE_SIZE = (640, 360)
+CUT_TOLERANCE_FRAMES = 1
 
 
 def load_on_cpu(name: str, **settings: Any) -> Extractor:
@@ -184,6 +184,11 @@ def write_montage(path: Path) -> None:
 def find_cuts(video: Path, **settings: object) -> npt.NDArray[np.float64]:
     features = load_on_cpu("shots", **settings).extract(video)
     return np.rint(features.start_seconds[1:] * features.fps)
+
+
+def count_shared_cuts(cuts: npt.ArrayLike, reference: npt.ArrayLike) -> int:
+    """Count the reference's cuts, as frame numbers, that are also among `cuts`."""
+    return int((np.abs(np.subtract.outer(reference, cuts)) <= CUT_TOLERANCE_FRAMES).any(axis=1).sum())
 
 
 def compare_shots() -> None:

@@ -31,9 +31,6 @@ CACHE = Path(os.environ.get("VIDEO_FEATURES_BENCHMARKS") or Path(tempfile.gettem
 VIDEO_FEATURES = (sys.executable, "-m", "video_features")
 
 EXCERPT_SECONDS = 20
-SLIDES = 15
-SLIDE_SECONDS = 8
-LINES_PER_PAGE = 5
 PR_SET_CHILD_SUBREAPER = 36  # from linux/prctl.h
 
 Command = Sequence[object]
@@ -83,38 +80,6 @@ def short_clip() -> Path:
     return cached("short_clip.mp4", lambda path: ffmpeg("-i", excerpt_1080p(), "-frames:v", 120, "-c", "copy", path))
 
 
-def ten_seconds() -> Path:
-    """The first 10 s of the excerpt."""
-    return cached("ten_seconds.mp4", lambda path: ffmpeg("-i", excerpt_1080p(), "-frames:v", 300, "-c", "copy", path))
-
-
-def slide_show() -> Path:
-    """Two minutes of 1080p at 30 fps: 15 slides of 8 s. Most differ from the previous one by one line of text."""
-
-    def build(path: Path) -> None:
-        for number in range(SLIDES):
-            _draw_slide(number, path.with_name(f"{number}.png"))
-        slides = ["-framerate", f"1/{SLIDE_SECONDS}", "-i", path.with_name("%d.png")]
-        ffmpeg(*slides, "-vf", "format=yuv420p,fps=30", "-c:v", "libx264", "-preset", "veryfast", "-g", 120, path)
-
-    return cached("slide_show.mp4", build)
-
-
-def _draw_slide(number: int, path: Path) -> None:
-    from PIL import Image, ImageDraw, ImageFont
-
-    page, last_line = divmod(number, LINES_PER_PAGE)
-    topics = ["Sampling frames", "Color conversion", "Resizing and cropping", "Batched inference", "Saving embeddings"]
-    image = Image.new("RGB", (1920, 1080), "white")
-    draw = ImageDraw.Draw(image)
-    draw.rectangle((0, 0, 1920, 180), fill="navy")
-    draw.text((120, 50), f"Video retrieval, part {page + 1}", fill="white", font=ImageFont.load_default(72))
-    for line, topic in enumerate(topics[: last_line + 1]):
-        text = f"{page + 1}.{line + 1}  {topic}"
-        draw.text((160, 280 + 130 * line), text, fill="black", font=ImageFont.load_default(44))
-    image.save(path)
-
-
 def looped(video: Path, times: int) -> Path:
     """Repeat a video by stream copy."""
     name = f"{video.stem}_x{times}{video.suffix}"
@@ -132,11 +97,11 @@ class Timing:
     stderr: str = ""
 
 
-def run(command: Command, environment: Mapping[str, str] | None = None, *, waits_for_orphans: bool = True) -> Timing:
+def run(command: Command, environment: Mapping[str, str] | None = None) -> Timing:
     """Run and measure a command, with `environment` added to ours. Exits with its messages if it fails.
 
     The caller must have no other child process, and should not import PyTorch: Linux counts the caller's memory as the
-    command's initial peak. Without `waits_for_orphans`, the next call counts the resources of the command's workers.
+    command's initial peak.
     """
     words, variables = [str(word) for word in command], {**os.environ, **(environment or {})}
     # Adopt the command's orphans, to collect their resource usage: `extract` runs its models below a fork server.
@@ -147,7 +112,7 @@ def run(command: Command, environment: Mapping[str, str] | None = None, *, waits
         _, status, usage = os.wait4(process.pid, 0)
         seconds = time.perf_counter() - started
         process.returncode = os.waitstatus_to_exitcode(status)
-        usages = [usage, *_wait_for_children()] if waits_for_orphans else [usage]
+        usages = [usage, *_wait_for_children()]
         stdout.seek(0)
         stderr.seek(0)
         if process.returncode:

@@ -13,6 +13,7 @@ import os
 import sys
 import uuid
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import harness
@@ -72,14 +73,14 @@ def build_arrays(count: int) -> None:
         (outputs / f"{name}_clip.json").write_text(text)
 
 
-def build_shards(count: int) -> None:
+def build_shards() -> None:
     """Pack the arrays directly, which is much faster than `convert`."""
     from video_features import open_index
     from video_features.outputs.checksums import checksum_features
     from video_features.outputs.datasets.shard_index import ShardEntry, ShardIndex
     from video_features.outputs.formats.parquet import write
 
-    outputs = open_index("index").outputs[-count:]  # without the new videos of other runs
+    outputs = open_index("index").outputs
     shards = "shards" / Path(outputs[0].files[0]).parent.relative_to("index")
     shards.mkdir(parents=True)
     for number, start in enumerate(range(0, len(outputs), VIDEOS_PER_SHARD)):
@@ -104,7 +105,6 @@ def list_steps(format: str) -> dict[str, Command]:
         "`open_index` and one `load`": [sys.executable, "-c", LOAD, out],
         "the first search": [*VIDEO_FEATURES, "search", out, "--like", "videos/v0000007.mp4"],
         "a second search": [*VIDEO_FEATURES, "search", out, "--like", "videos/v0000008.mp4"],
-        "one new video, with loading the model": [*extract, write_video(Path(f"new{uuid.uuid4().hex}.mp4"))],
         "all embeddings through `iter_features`": [sys.executable, "-c", EPOCH, out],
     }
     if format == "numpy":
@@ -120,10 +120,10 @@ def main() -> None:
     arguments = parser.parse_args()
     arguments.folder.mkdir(parents=True, exist_ok=True)
     os.chdir(arguments.folder)
-    for format, build in (("numpy", build_arrays), ("parquet", build_shards)):
+    for format, build in (("numpy", partial(build_arrays, arguments.videos)), ("parquet", build_shards)):
         if format in ("numpy", arguments.format) and not Path(OUTPUT_FOLDERS[format]).exists():
             # In another process, or its memory would count as that of the commands.
-            builder = multiprocessing.Process(target=build, args=(arguments.videos,))
+            builder = multiprocessing.Process(target=build)
             builder.start()
             builder.join()
     stat = [sys.executable, "-c", STAT, "videos", *Path("index/clip").iterdir()]

@@ -1,4 +1,4 @@
-"""What HD, 4K and HDR frames cost before they reach a model, beside a script and beside decoding alone.
+"""What 1080p frames in SDR and HDR cost before they reach a model, beside a script and beside decoding alone.
 
     python benchmarks/large_frames.py
 
@@ -47,15 +47,10 @@ class Footage(NamedTuple):
 
 
 HD = Footage("1080p", 100, "scale=1920:1080", H264)
-UHD = Footage("4K", 30, "scale=3840:2160", H264)
 CASES = [
     (HD, None),
     (HD, "torchvision-bicubic"),
-    (UHD, None),
-    (UHD, "torchvision-bicubic"),
-    (Footage("anamorphic HDV", 100, "scale=1440:1080,setsar=4/3", H264), None),
     (Footage("1080p HLG", 60, f"scale=1920:1080,{TO_HLG}", HEVC), None),
-    (Footage("4K HLG", 24, f"scale=3840:2160,{TO_HLG}", HEVC), None),
 ]
 
 

@@ -8,6 +8,7 @@ per second. All cases take about twenty minutes on two cores. Linux only.
 
 import argparse
 import json
+import re
 import subprocess
 import sys
 import tempfile
@@ -21,7 +22,6 @@ from typing import Any, NamedTuple
 import torch
 from harness import print_table
 from model_cases import loop_stream
-from saved_runs import read_memory_mb
 
 from video_features import extract
 from video_features.cli.demo import packaged_video
@@ -33,6 +33,12 @@ from support.models.random_checkpoints import save_random, small_vjepa2, small_w
 
 ALLOWED_GROWTH_MB, ALLOWED_PEAK_MB = 50, 2000
 ALLOWED_FLOW_GROWTH_MB = 200
+
+
+def read_memory_mb(field: str) -> float:
+    """Return this process's resident memory: "VmRSS" is the current value, and "VmHWM" the peak."""
+    (kilobytes,) = re.findall(rf"{field}:\s*(\d+)", Path("/proc/self/status").read_text())
+    return int(kilobytes) / 1024
 
 
 @dataclass(frozen=True)

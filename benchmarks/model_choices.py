@@ -12,7 +12,7 @@ from pathlib import Path
 
 import harness
 import original_models
-from speech import get_recording
+from speech_recordings import get_recording
 
 SECONDS = 20
 FRAME_MODELS = ("siglip", "clip", "dinov2", "resnet50.a1_in1k")

@@ -8,21 +8,24 @@ forensics-samples-files and openboard-common: install them, or unpack them into 
 v-iashin/video_features are downloaded, as by `doctor --published`.
 """
 
+import gzip
+import os
 import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
-import frame_skipping
 import harness
-from frame_skipping import SIGLIP, Moment
 
 import video_features
 from video_features.cli.doctor.published_cases import LIFTING_VIDEO, SECOND_VIDEO
 
 MIN_IOU = 0.5
+DEBIAN_ROOT = Path(os.environ.get("DEBIAN_ROOT", "/"))  # where the packages are installed or unpacked
+OPENCV_DOC = DEBIAN_ROOT / "usr/share/doc/opencv-doc"
 EXTRACTIONS = {
-    "siglip-1": f"{SIGLIP} --fps 1",
+    "siglip-1": "siglip --fps 1",
     "clip-1": "clip --fps 1",
     "clip-4": "clip --fps 4",
     "clip-keyframes": "clip --keyframes",
@@ -36,7 +39,43 @@ HELD_OUT_FILES = {
 }
 ANIMATION_SECONDS = 68
 
+
+class Moment(NamedTuple):
+    video: str
+    start_seconds: float
+    end_seconds: float
+
+    def overlaps(self, other: Moment) -> bool:
+        is_concurrent = self.start_seconds < other.end_seconds and other.start_seconds < self.end_seconds
+        return self.video == other.video and is_concurrent
+
+
 # Model-labelled, from contact sheets of the videos and before any search was run.
+TUNING_QUERIES = {
+    "a white stripe on gray asphalt, seen from above": Moment("bikes", 0, 1.2),
+    "a man in a suit and tie between cars": Moment("bikes", 1.2, 2.5),
+    "a taxi sign on the roof of a car": Moment("bikes", 2, 3),
+    "a cyclist with a helmet next to a van": Moment("bikes", 3, 5.5),
+    "street traffic behind an iron railing": Moment("bikes", 5.5, 7.5),
+    "a bicycle leaning against an old wall": Moment("bikes", 7.5, 10),
+    "the legs of a pedestrian on cobblestones": Moment("bikes", 7.4, 9),
+    "a cartoon rabbit crawling out of its burrow": Moment("bigbuckbunny", 0, 2),
+    "a fat cartoon rabbit stretching its arms": Moment("bigbuckbunny", 2, 4),
+    "a cartoon rabbit standing in a meadow": Moment("bigbuckbunny", 2, 5.3),
+    "a man talking in a moving car": Moment("carphone_pristine", 0, 4),
+    "an animated woman in a purple dress holding a glass": Moment("Megamind", 0, 4.1),
+    "an animated man in a turtleneck at a candlelit table": Moment("Megamind", 4.1, 6.4),
+    "an animated woman with her eyes closed": Moment("Megamind", 6.4, 7.5),
+    "a close-up of a worried cartoon man with glasses": Moment("Megamind", 8.3, 11.3),
+    "a green tree seen through a window": Moment("tree", 0, 24),
+    "a hand in front of a tree": Moment("tree", 23, 29.6),
+    "pedestrians on a campus road, seen by a surveillance camera": Moment("vtest", 0, 30),
+    "a camera tripod standing on a lawn": Moment("vtest", 0, 30),
+    "a hand holding a black travel mug upright": Moment("cup", 3.5, 8.1),
+    "a black mug tilted to the side": Moment("cup", 2, 5),
+    "a hand holding a yellow box above a table": Moment("box", 0, 15.2),
+    "a blue pen lying on a table": Moment("box", 0, 15.2),
+}
 HELD_OUT_QUERIES = {
     "a white cockatoo indoors": Moment("cockatoo", 0, 14),
     "an extreme close-up of a black beak": Moment("cockatoo", 3, 8),
@@ -131,8 +170,28 @@ HELD_OUT_MONTAGES = {
 }
 
 
+def collect_tuning_videos() -> list[Path]:
+    """Return the videos in their original encoding. Of the surveillance video, only the first 30 s are used."""
+    samples = OPENCV_DOC / "examples/data"
+    if not samples.is_dir():
+        raise SystemExit(f"{samples} is missing: install the Debian package opencv-doc")
+
+    def unpack(path: Path) -> None:
+        path.write_bytes(gzip.decompress((OPENCV_DOC / f"opencv4/html/{path.name}.gz").read_bytes()))
+
+    def shorten(path: Path) -> None:
+        harness.ffmpeg("-i", samples / path.name, "-t", 30, "-c", "copy", path)
+
+    return [
+        *map(harness.footage, ["bikes.mp4", "bigbuckbunny.mp4", "carphone_pristine.mp4"]),
+        *(samples / name for name in ("Megamind.avi", "tree.avi")),
+        *(harness.cached(name, unpack) for name in ("cup.mp4", "box.mp4")),
+        harness.cached("vtest.avi", shorten),
+    ]
+
+
 def collect_held_out_videos() -> list[Path]:
-    files = {name: frame_skipping.DEBIAN_ROOT / path for name, path in HELD_OUT_FILES.items()}
+    files = {name: DEBIAN_ROOT / path for name, path in HELD_OUT_FILES.items()}
     for path in files.values():
         if not path.exists():
             raise SystemExit(f"{path} is missing: install the Debian packages that this script's docstring lists")
@@ -171,7 +230,7 @@ def label_montage(name: str, pieces: Mapping[str, Moment]) -> dict[str, Moment]:
 def collect_groups() -> dict[str, list[tuple[list[Path], Mapping[str, Moment]]]]:
     """Return, for each group of queries, the sets of videos that are searched together, with their labels."""
     halves = {
-        "tuning": (frame_skipping.collect_videos(), frame_skipping.QUERIES, TUNING_MONTAGES),
+        "tuning": (collect_tuning_videos(), TUNING_QUERIES, TUNING_MONTAGES),
         "held out": (collect_held_out_videos(), HELD_OUT_QUERIES, HELD_OUT_MONTAGES),
     }
     groups: dict[str, list[tuple[list[Path], Mapping[str, Moment]]]] = {}

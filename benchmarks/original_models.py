@@ -69,17 +69,8 @@ def measure(benchmark: Benchmark, feature: str) -> list[str]:
         Job(f"{feature} script", (PEER_SCRIPTS / "run_original_model.py", feature, weights), is_peer=True),
     ]
     ours, script = benchmark.measure(jobs, get_input(feature, case.seconds), get_input(feature, case.warm_up_seconds))
-    our_time, speedup, our_memory = ours.cells(script)
-    script_time, _, script_memory = script.cells(script)
     difference = check_agreement(ours.array, script.array, tolerance=case.tolerance)
-    return [
-        f"`{' '.join([feature, *case.options])}`",
-        f"{case.seconds} s",
-        f"{our_time}, {our_memory}",
-        f"{script_time}, {script_memory}",
-        speedup,
-        f"{difference:.0e}",
-    ]
+    return [f"`{' '.join([feature, *case.options])}`", f"{case.seconds} s", *ours.compare(script), f"{difference:.0e}"]
 
 
 def main() -> None:

@@ -14,6 +14,7 @@ import wave
 from pathlib import Path
 
 import av
+import harness
 import numpy as np
 
 RATE = 16_000
@@ -101,3 +102,10 @@ def write_wav(path: Path, samples: np.ndarray) -> None:
     with wave.open(str(path), "wb") as file:
         file.setparams((1, 2, RATE, 0, "NONE", ""))
         file.writeframes((samples.clip(-1, 1) * 32767).astype("<i2").tobytes())
+
+
+def get_recording(language: str = "en", seed: int = 0, background: float = 0) -> tuple[Path, list[dict]]:
+    """Return a recording of 40 sentences, and their texts and times."""
+    samples, truth = build(language, 40, seed, background)
+    name = f"speech_{language}_{seed}_{background:g}.wav"
+    return harness.cached(name, lambda path: write_wav(path, samples)), truth

@@ -1,6 +1,6 @@
-"""Embeds a video at 1 fps without this library, as the documentation of each decoder and model suggests.
+"""Embeds a video at 1 fps without this library, as the documentation of torchcodec and of each model suggests.
 
-    python benchmarks/peers/embed_frames.py torchcodec|decord2 MODEL fp32|bf16 VIDEO OUTPUT.npy
+    python benchmarks/peers/embed_frames.py MODEL VIDEO OUTPUT.npy
 
 The decoder uses all cores and fetches only the sampled frames. The model runs in eager PyTorch, in batches.
 """
@@ -32,14 +32,6 @@ def read_with_torchcodec(video: str) -> Iterator[torch.Tensor]:
         yield decoder.get_frames_at(indices).data
 
 
-def read_with_decord(video: str) -> Iterator[torch.Tensor]:
-    from decord import VideoReader
-
-    reader = VideoReader(video)
-    for indices in sample_indices(len(reader), reader.get_avg_fps()):
-        yield torch.from_numpy(reader.get_batch(indices).asnumpy()).permute(0, 3, 1, 2)
-
-
 def load_timm(name: str) -> Encoder:
     import timm
     from torchvision.transforms.functional import to_pil_image
@@ -56,11 +48,10 @@ def load_siglip(name: str) -> Encoder:
     return lambda frames: model(**processor(images=frames, return_tensors="pt")).pooler_output
 
 
-def main(decoder: str, model: str, precision: str, video: str, output: str) -> None:
-    read = {"torchcodec": read_with_torchcodec, "decord2": read_with_decord}[decoder]
+def main(model: str, video: str, output: str) -> None:
     encode = load_siglip(model) if "siglip" in model else load_timm(model)
-    with torch.inference_mode(), torch.autocast("cpu", torch.bfloat16, enabled=precision == "bf16"):
-        np.save(output, torch.cat([encode(frames) for frames in read(video)]).float().numpy())
+    with torch.inference_mode():
+        np.save(output, torch.cat([encode(frames) for frames in read_with_torchcodec(video)]).numpy())
 
 
 if __name__ == "__main__":

@@ -6,16 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from support.platforms import require
-
 BENCHMARKS = Path(__file__).parents[2] / "benchmarks"
 
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the benchmarks need Linux")
 def test_every_script_can_be_imported(monkeypatch: pytest.MonkeyPatch) -> None:
-    require("ray")
-    pytest.importorskip("playwright.sync_api")
     monkeypatch.syspath_prepend(BENCHMARKS)
     scripts = sorted(BENCHMARKS.glob("*.py"))
     assert scripts

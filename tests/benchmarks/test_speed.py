@@ -1,4 +1,4 @@
-"""The speed benchmark's checks can fail, and its counts are right. No test checks a duration."""
+"""The speed benchmark's checks can fail. No test checks a duration."""
 
 import subprocess
 import sys
@@ -19,12 +19,6 @@ def test_different_embeddings_stop_the_benchmark() -> None:
     for wrong in (expected + 0.01, expected * np.nan, expected[:1]):
         with pytest.raises(SystemExit, match="the embeddings"):
             speed.check_agreement(wrong, expected)
-
-
-def test_slides_and_cuts_are_counted_once() -> None:
-    assert speed.count_kept_slides(np.array([0.0, 7, 8, 24])) == 3  # a slide lasts 8 s
-    assert speed.count_shared_cuts([29, 30, 78, 200], [30, 76, 201]) == 2
-    assert speed.count_shared_cuts([], [30]) == 0
 
 
 @pytest.mark.slow

@@ -20,7 +20,6 @@ class ModelFacts:
         cpu_batch_size: A run's batch size in OpenVINO. Batches pay only if single inputs are limited by reading the
             weights.
         is_cpu_tuned: Whether the family has fixed architectures that `CpuTunedModel` suits, and makes faster.
-            benchmarks/cpu_tuning.py measures this.
         convolves_in_tf32: Whether an NVIDIA GPU convolves in TF32 by default. benchmarks/fast.py measures the error.
         fp16_models: The models, by `Stream.model`, whose published weights stay accurate in fp16, and far from
             overflowing. benchmarks/fast.py measures both. The result does not carry over to other weights.
