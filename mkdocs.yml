@@ -22,6 +22,7 @@ nav:
       - examples.md
       - python.md
       - streaming.md
+      - gpu.md
       - runs.md
       - workflows.md
       - speed.md

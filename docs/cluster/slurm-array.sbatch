@@ -25,4 +25,5 @@ if [ "${SHARDED:-0}" = 1 ]; then
     set -- "$@" --shard "$((SLURM_ARRAY_TASK_ID - SLURM_ARRAY_TASK_MIN + 1))/$SLURM_ARRAY_TASK_COUNT"
 fi
 # With `exec`, the command itself gets Slurm's SIGTERM. It then releases its videos and leaves no partial files.
-exec video-features extract "$@"
+# `--device cuda` fails the task if its GPU is unusable. Without it, the run would continue on the CPU.
+exec video-features extract --device cuda "$@"

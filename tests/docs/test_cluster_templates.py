@@ -14,10 +14,10 @@ pytestmark = pytest.mark.skipif(os.name == "nt", reason="needs bash")
 @pytest.mark.parametrize(
     ("task_ids", "sharded", "expected"),
     [
-        ([1, 2], "", ["extract clip", "extract clip"]),
-        ([1, 2], "1", ["extract clip --shard 1/2", "extract clip --shard 2/2"]),
-        ([0, 1], "1", ["extract clip --shard 1/2", "extract clip --shard 2/2"]),
-        ([3], "1", ["extract clip --shard 1/1"]),
+        ([1, 2], "", ["extract --device cuda clip", "extract --device cuda clip"]),
+        ([1, 2], "1", ["extract --device cuda clip --shard 1/2", "extract --device cuda clip --shard 2/2"]),
+        ([0, 1], "1", ["extract --device cuda clip --shard 1/2", "extract --device cuda clip --shard 2/2"]),
+        ([3], "1", ["extract --device cuda clip --shard 1/1"]),
         ([1, 3], "1", ["", ""]),
     ],
 )
