@@ -26,4 +26,4 @@ if [ "${SHARDED:-0}" = 1 ]; then
 fi
 # With `exec`, the command itself gets Slurm's SIGTERM. It then releases its videos and leaves no partial files.
 # `--device cuda` fails the task if its GPU is unusable. Without it, the run would continue on the CPU.
-exec video-features extract --device cuda "$@"
+exec video-features extract "$@" --device cuda

@@ -17,6 +17,7 @@ import video_features
 SOURCE = Path(__file__).parents[2] / "src"
 LINE_LENGTH = 88  # a longer signature gets one line per parameter
 STARS = {griffe.ParameterKind.var_positional: "*", griffe.ParameterKind.var_keyword: "**"}
+PATH_TYPE = re.compile(r"str \| (?:os\.)?PathLike\[str\]")
 ITEM_SECTIONS = ("parameters", "attributes")
 # Functions that repeat parameters of another function. The page gives such a parameter's type and description once.
 SHARES_PARAMETERS_WITH = {"load": "extract", "plan": "extract", "read_segment_table": "read_list"}
@@ -146,7 +147,7 @@ def _is_shared_setting(parameter: griffe.Parameter, function_name: str) -> bool:
 
 
 def _expand_names(expression: object, module: griffe.Module) -> str:
-    """Replace the names of constants and of `Literal` aliases with their values."""
+    """Replace the names of constants and of `Literal` aliases with their values, and abbreviate the type of paths."""
     variables = vars(sys.modules[module.path])
 
     def expand(name: re.Match[str]) -> str:
@@ -155,7 +156,7 @@ def _expand_names(expression: object, module: griffe.Module) -> str:
             return repr(value).removeprefix("typing.")
         return name[0]
 
-    return re.sub(r"\b[A-Z]\w+", expand, str(expression))
+    return re.sub(r"\b[A-Z]\w+", expand, PATH_TYPE.sub("StrPath", str(expression)))
 
 
 def _format_section(section: griffe.DocstringSection) -> str:

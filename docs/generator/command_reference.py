@@ -17,6 +17,8 @@ from video_features.models import registry
 
 UNIVERSAL_OPTIONS = ("-h", "--help", "-h, --help", "-v, --verbose")  # cli.md describes them once
 TABLE_OPTIONS = ("column-map", "precut")  # several commands have them, and the page of `extract` describes them
+# Their pages link to a guide, which shows the examples of their help with the output.
+COMMANDS_WITH_GUIDES = ("classify", "compare", "cut", "duplicates", "search", "table")
 DEFAULT = re.compile(r"\s*\[default: (.*?)\](?:\s+\[[^]]*\])?$")  # click may append the range of a number
 
 
@@ -69,7 +71,10 @@ def _iter_blocks(context: click.Context) -> Iterator[str]:
     command = context.command
     if command is extract or not isinstance(command, click.Group):  # a group's commands have their own usage
         yield _format_verbatim(" ".join([context.command_path, *command.collect_usage_pieces(context)]))
-    yield from map(_format_paragraph, inspect.cleandoc(command.help or "").split("\n\n"))
+    for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
+        is_example = paragraph.startswith("\b") and f"{context.command_path} " in paragraph
+        if not (is_example and command.name in COMMANDS_WITH_GUIDES):
+            yield _format_paragraph(paragraph)
     if command is extract:
         yield from _iter_extract_blocks()
         return

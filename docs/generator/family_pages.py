@@ -67,7 +67,6 @@ def render_page(info: FamilyInfo) -> str:
         *(_render_preprocessing(info, info.extractor()) if info.shapes_are_known and info.models else ()),
         *_render_training(info),
         *(_render_models(info) if info.models else ()),
-        *_render_parity(info.name),
         *_render_papers(info),
     ]
     return "\n\n".join(parts)
@@ -75,15 +74,8 @@ def render_page(info: FamilyInfo) -> str:
 
 def _render_example(info: FamilyInfo) -> Iterator[str]:
     settings = {**info.required, **info.example}
-    words = dict(_iter_shell_words(settings))
-    options = "".join(f" {preferred_option(name)} {word}" for name, word in words.items())
-    pairs = "".join(f" {name}={word}" for name, word in words.items())
-    yield (
-        f"```sh\nvideo-features extract {info.name} video.mp4{options} -o features\n"
-        "# With the syntax and the inputs of v-iashin/video_features:\n"
-        f"video-features feature_type={info.name} video_paths=video.mp4{pairs} on_extraction=save_numpy "
-        "output_path=reference\n```"
-    )
+    options = "".join(f" {preferred_option(name)} {word}" for name, word in _iter_shell_words(settings))
+    yield f"```sh\nvideo-features extract {info.name} video.mp4{options} -o features\n```"
     if info.shapes_are_known:
         files = (
             f"`features/{path}`, {stream.dtype.__name__} {format_shape('N', *get_symbolic_shape(stream))}"
@@ -95,6 +87,7 @@ def _render_example(info: FamilyInfo) -> Iterator[str]:
         yield f"This saves {', and '.join(files)}, plus [timestamps and metadata](../outputs.md). {sizes}."
     if info.models:
         yield _describe_checkpoint_status(info)
+    yield _describe_parity(info.name)
     arguments = "".join(f", {ALIASES.get(name, name)}={value!r}".replace("'", '"') for name, value in settings.items())
     key = info.extractor().streams[0].key if info.shapes_are_known else info.name
     yield "[In Python](../python.md):"
@@ -139,14 +132,17 @@ def _render_settings(info: FamilyInfo) -> Iterator[str]:
     rows = []
     for flag in info.own_options:
         flags = [flag]
-        if flag == "--weights" and info.weights_suffixes:  # I3D refuses the option without a suffix
+        if flag == "--weights":
+            if not info.weights_suffixes:  # as for any model, so the link below the table covers it
+                continue
             flags = [flag + suffix for suffix in info.weights_suffixes]
         option = options[flags[0]]
         summary = SENTENCE_END.split(option.help)[0]
         usages = [option.usage.replace(flags[0], each) for each in flags]
         rows.append([", ".join(f"`{usage}`" for usage in usages), defaults[option] or EMPTY_CELL, summary])
     yield format_table(["option", "default", "meaning"], rows)
-    yield "The [reference of `extract`](../cli/extract.md) has the details, and the shared options."
+    checkpoints = ", such as [`--weights`](index.md#your-own-checkpoint)" if "--weights" in info.own_options else ""
+    yield f"See [all options](../cli/extract.md){checkpoints}."
 
 
 def _render_output(info: FamilyInfo, extractor: ExtractorCore) -> Iterator[str]:
@@ -168,15 +164,9 @@ def _render_output(info: FamilyInfo, extractor: ExtractorCore) -> Iterator[str]:
             info.extractor(**info.example).streams[0].frames_per_embedding, int(info.example["step_size"])
         )
     model = f" with {_format_settings(info.required)}" if info.required else ""
-    yield f"Output shapes for a demo video{model}, from `--dry-run`:"
-    examples = info.plan_examples()
-    yield format_table(
-        ["video", "settings", "shapes"],
-        (
-            [f"`{video.name}`", _format_settings(settings) or "defaults", ", ".join(shapes)]
-            for video, settings, shapes in examples
-        ),
-    )
+    examples = list(info.plan_examples())
+    results = (f"{', '.join(shapes)} with {_format_settings(given) or 'the defaults'}" for _, given, shapes in examples)
+    yield f"The demo's `{examples[0][0].name}`{model} gives {', and '.join(results)}."
     if extractor.audio is not None:
         yield f"![Input spectrograms](../images/{info.name}_input.png)"
         yield (
@@ -249,7 +239,7 @@ def _render_preprocessing(info: FamilyInfo, extractor: ExtractorCore) -> Iterato
         if not shown:
             yield "By default, frames reach the model at their own size, with values from 0 to 255."
             continue
-        yield format_table(shown, ([row[column] for column in shown] for row in table_rows))
+        yield from _render_compact_table(shown, [[row[column] for column in shown] for row in table_rows])
 
 
 def _get_preprocessing_cells(extractor: ExtractorCore) -> tuple[Cells, ...]:
@@ -258,6 +248,16 @@ def _get_preprocessing_cells(extractor: ExtractorCore) -> tuple[Cells, ...]:
     if len(steps) == 1:
         return tuple(tuple(cells.items()) for cells in steps.values())
     return tuple((("model", f"`{key}`"), *cells.items()) for key, cells in steps.items())
+
+
+def _render_compact_table(columns: list[str], rows: list[list[str]]) -> Iterator[str]:
+    """Yield a table. A column that has one value in three or more rows is stated once, below the table."""
+    cells = dict(zip(columns, zip(*rows, strict=True), strict=True))
+    shared = {column: values[0] for column, values in cells.items() if len(values) > 2 and len(set(values)) == 1}
+    varying = {column: values for column, values in cells.items() if column not in shared}
+    yield format_table(varying, zip(*varying.values(), strict=True))
+    if shared:
+        yield f"For all of these, {'; '.join(f'{column}: {value}' for column, value in shared.items())}."
 
 
 def _render_training(info: FamilyInfo) -> Iterator[str]:
@@ -281,7 +281,7 @@ def _render_models(info: FamilyInfo) -> Iterator[str]:
         original, *copies = list_sources(info.weights(name))
         rows.append([f"`{name}`", *_describe_weights(original)])
         rows += [[f"`{name}` (copy)", *_describe_weights(copy)] for copy in copies]
-    yield format_table(["weights", "source", "digest", "license", "training"], rows)
+    yield from _render_compact_table(["weights", "source", "digest", "license", "training"], rows)
 
 
 def _render_model_shapes(info: FamilyInfo) -> Iterator[str]:
@@ -323,14 +323,11 @@ def _describe_weights(weights: Weights) -> list[str]:
     return [source, digest, license_text, weights.trained_on or "–"]
 
 
-def _render_parity(name: str) -> Iterator[str]:
-    yield "## Comparison with the original code"
-    yield "See the [tests and their tolerances](../../tests/PARITY.md#numerical-comparisons)."
+def _describe_parity(name: str) -> str:
+    text = "See the [tests against the original code](../../tests/PARITY.md#numerical-comparisons)"
     if name in COMMITTED_FAMILIES:
-        yield (
-            "There are [common](../migration.md#what-changes-in-your-arrays) and "
-            "[rarer](../parity.md#intended-differences) differences from v-iashin/video_features."
-        )
+        text += ", and the [differences from v-iashin/video_features](../migration.md#what-changes-in-your-arrays)"
+    return f"{text}."
 
 
 def _render_papers(info: FamilyInfo) -> Iterator[str]:

@@ -19,6 +19,7 @@ from family_info import FamilyInfo, format_table
 from family_pages import COMMITTED_FAMILIES, render_page
 
 from video_features.cli.main import cli
+from video_features.cli.runs.option_groups import SENTENCE_END
 from video_features.model_info.model_catalog import ENTRIES
 from video_features.models import registry
 
@@ -85,7 +86,10 @@ def render_features() -> str:
     rows = []
     for info in map(FamilyInfo, registry.installed()):
         row = info.card.embedding if info.card else info.summary
-        name = f"[`{info.name}`](../features/{info.name}.md)" if info.name in COMMITTED_FAMILIES else f"`{info.name}`"
+        name = f"`{info.name}`"
+        if info.name in COMMITTED_FAMILIES:  # its page has the details
+            name = f"[{name}](../features/{info.name}.md)"
+            row = SENTENCE_END.split(row)[0]
         rows.append([name, info.title.partition(", one ")[0], row, info.symbolic_shape])
     return format_table(["feature", "models", "output per window", "default shape"], rows)
 

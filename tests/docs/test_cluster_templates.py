@@ -14,10 +14,10 @@ pytestmark = pytest.mark.skipif(os.name == "nt", reason="needs bash")
 @pytest.mark.parametrize(
     ("task_ids", "sharded", "expected"),
     [
-        ([1, 2], "", ["extract --device cuda clip", "extract --device cuda clip"]),
-        ([1, 2], "1", ["extract --device cuda clip --shard 1/2", "extract --device cuda clip --shard 2/2"]),
-        ([0, 1], "1", ["extract --device cuda clip --shard 1/2", "extract --device cuda clip --shard 2/2"]),
-        ([3], "1", ["extract --device cuda clip --shard 1/1"]),
+        ([1, 2], "", ["extract clip", "extract clip"]),
+        ([1, 2], "1", ["extract clip --shard 1/2", "extract clip --shard 2/2"]),
+        ([0, 1], "1", ["extract clip --shard 1/2", "extract clip --shard 2/2"]),
+        ([3], "1", ["extract clip --shard 1/1"]),
         ([1, 3], "1", ["", ""]),
     ],
 )
@@ -34,4 +34,5 @@ def test_job_array_covers_all_videos_or_fails(
         env = {f"SLURM_ARRAY_TASK_{name}": str(value) for name, value in array.items()}
         env |= {"PATH": os.environ["PATH"], "SHARDED": sharded}
         task = subprocess.run(["bash", ARRAY_TEMPLATE, "clip"], cwd=tmp_path, env=env, capture_output=True, text=True)
-        assert (task.stdout.strip(), task.returncode) == (arguments, 0 if arguments else 2)
+        wanted = (f"{arguments} --device cuda", 0) if arguments else ("", 2)
+        assert (task.stdout.strip(), task.returncode) == wanted

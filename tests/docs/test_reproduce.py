@@ -17,7 +17,7 @@ import transformers
 from doc_examples import BLOCK, blocks, commands, install_fake_models, run_examples, run_first_command
 from PIL import Image
 
-from video_features import iter_features, load
+from video_features import iter_features
 from video_features.cli.demo import packaged_video
 from video_features.weights import Weights
 
@@ -104,13 +104,6 @@ def check_fragment(saved, script_globals):
     assert_close(features.embeddings, torch.stack(list(script_globals.pop("features"))))
 
 
-def check_stride(saved, script_globals):
-    embeddings = script_globals["embed_frames"](script_globals["frames"][:16])
-    assert_close(saved["video"].embeddings, embeddings[None])
-    doubled = script_globals["frames"].repeat(2, axis=0)  # 42 frames, so the stride is 2
-    assert_close(load("stride.py").extract(doubled, source_fps=FPS).embeddings, embeddings[None])
-
-
 class Autoencoder(torch.nn.Module):
     """Has the interface of diffusers' autoencoders, and keeps every fourth frame and every eighth pixel."""
 
@@ -162,7 +155,6 @@ def check_tracked_people(saved, script_globals):
 
 
 FILE_CHECKS = {
-    "stride.py": check_stride,
     "latents.py": check_autoencoder,
     "relevance.py": check_questions,
     "people.py": check_tracked_people,

@@ -108,7 +108,7 @@ def test_every_feature_has_its_page(name: str) -> None:
     text, (shape, model_input, rows) = get_page(name), EXPECTED[name]
     assert_lists_own_options(name, text)
     assert shape in text and model_input in text
-    assert re.search(rf"`bikes.mp4` \| defaults \| `\w+` \({rows},", text) or rows is None
+    assert re.search(rf"`bikes.mp4`[^(\n]* gives `\w+` \({rows},", text) or rows is None
     assert all(f"`{model}`" in text for model in FamilyInfo(name).models)
     card = registry.card(name)
     assert card is not None and card.embedding in text
