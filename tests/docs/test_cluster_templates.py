@@ -34,4 +34,5 @@ def test_job_array_covers_all_videos_or_fails(
         env = {f"SLURM_ARRAY_TASK_{name}": str(value) for name, value in array.items()}
         env |= {"PATH": os.environ["PATH"], "SHARDED": sharded}
         task = subprocess.run(["bash", ARRAY_TEMPLATE, "clip"], cwd=tmp_path, env=env, capture_output=True, text=True)
-        assert (task.stdout.strip(), task.returncode) == (arguments, 0 if arguments else 2)
+        wanted = (f"{arguments} --device cuda", 0) if arguments else ("", 2)
+        assert (task.stdout.strip(), task.returncode) == wanted
