@@ -5,6 +5,7 @@ import json
 import subprocess
 import sys
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
@@ -42,9 +43,10 @@ def videos(tmp_path: Path) -> list[Path]:
 
 
 @pytest.fixture
-def out(s3: str, request: pytest.FixtureRequest) -> str:
+def out(s3: str, request: pytest.FixtureRequest) -> Iterator[str]:
     s3fs.S3FileSystem.clear_instance_cache()  # the instances cache listings
-    return f"{s3}/{request.node.name}"
+    yield f"{s3}/{request.node.name}"
+    s3fs.S3FileSystem.clear_instance_cache()  # an instance that was created with patched methods stays broken
 
 
 def statuses(outcomes: list[Outcome]) -> list[str]:
