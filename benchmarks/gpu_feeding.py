@@ -54,16 +54,17 @@ WARM_UP_RUNS = 2  # a CUDA graph is captured in the second pass of each shape, a
 def build_video(encoding: Encoding) -> Path:
     width, height, profile, kbits, repeats = encoding
     codec = ["-c:v", "libx264", "-preset", "veryfast", "-profile:v", profile, "-b:v", f"{kbits}k"]
-    encode = partial(ffmpeg, "-i", footage("bikes.mp4"), "-s", f"{width}x{height}", *codec)
-    return looped(cached(f"bikes_{height}p_{profile}_{kbits}k.mp4", encode), repeats)
+    scale = f"scale={width}:{height},setsar=1"  # pixels that are not square would be stretched on the CPU
+    encode = partial(ffmpeg, "-i", footage("bikes.mp4"), "-vf", scale, *codec)
+    return looped(cached(f"bikes_{width}x{height}_{profile}_{kbits}k.mp4", encode), repeats)
 
 
 def decode(video: Path, threads: int = 1) -> int:
     """Decode a video to YUV, and return the number of frames."""
     with av.open(str(video)) as container:
         stream = container.streams.video[0]
-        stream.thread_type = "AUTO"
-        stream.thread_count = threads
+        stream.codec_context.thread_type = "AUTO"
+        stream.codec_context.thread_count = threads
         return sum(1 for _ in container.decode(stream))
 
 
