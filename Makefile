@@ -48,6 +48,7 @@ PYTHON_VERSIONS := 3.14 3.15
 # One process for each core, at most three: each may need 3 GB of memory, and with the slow tests 7 GB.
 PARALLEL := --dist loadscope --numprocesses logical --maxprocesses 3
 QUICK := -m "not slow and not downloads"
+SLOW := (slow or downloads) and not sweep
 # Idle threads of OpenBLAS spin, and starve the other test processes.
 ONE_BLAS_THREAD := OPENBLAS_NUM_THREADS=1
 # Each target saves the results and durations of its tests.
@@ -62,7 +63,7 @@ export GLIBC_TUNABLES := glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_
 # The scripts call uv.
 export PATH := $(PATH):$(CURDIR)/$(BIN)
 
-.PHONY: demo test test-skipped test-tools test-slow test-all lint test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
+.PHONY: demo test test-skipped test-tools test-slow smoke-slow test-all lint test-offline test-newest test-lowest resolve test-windows smoke-windows test-arm
 .PHONY: debian-packages test-firefox smoke-newest test-nfs test-servers test-images smoke-image lint-workflows doctor test-published docs dist clean
 
 demo: $(DEMO)
@@ -78,7 +79,11 @@ test-skipped: $(READY)
 
 # At least one case of each test that `make test` leaves out.
 test-slow: $(READY)
-	$(PYTEST) -m "(slow or downloads) and not sweep" $(TESTS)
+	$(PYTEST) -m "$(SLOW)" $(TESTS)
+
+# What fits in an hour of `.ci/run` on two slow cores.
+smoke-slow: $(READY)
+	$(PYTEST) -m "$(SLOW) and not long" $(TESTS)
 
 # Without micromamba, the tests with PostgreSQL, Snakemake and DVC are skipped, and the summary says so.
 test-all: lint $(LIBRARIES) $(if $(shell command -v micromamba),$(POSTGRES) $(WORKFLOWS))
@@ -205,13 +210,15 @@ $(READY): pyproject.toml constraints.txt | $(BIN)/python
 	touch $(DEMO) $@
 
 # Real trainers, and the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
-# OpenTimelineIO is compiled. Without the option, its pybind11 builds for whichever Python it finds on the PATH.
+# OpenTimelineIO is compiled. Without the first option, its pybind11 builds for whichever Python it finds on the PATH.
+# Optimizing it would take minutes.
+$(LIBRARIES): OTIO_OPTIONS := -DPYBIND11_FINDPYTHON=ON -DCMAKE_CXX_FLAGS_RELEASE=-O0 -DCMAKE_INTERPROCEDURAL_OPTIMIZATION=OFF
 $(LIBRARIES): HAS_OCR := python_version < "3.15"
 $(LIBRARIES): $(READY)
 	$(INSTALL) accelerate lightning peft sentence-transformers 'dask[dataframe]' 'psycopg[binary]'
 	$(INSTALL) colorlog omegaconf shapely 'onnxruntime; $(HAS_OCR)' 'pyclipper; $(HAS_OCR)'
 	$(INSTALL) --no-deps 'rapidocr; $(HAS_OCR)'
-	CMAKE_ARGS=-DPYBIND11_FINDPYTHON=ON $(INSTALL) opentimelineio otio-cmx3600-adapter otio-fcp-adapter
+	CMAKE_ARGS='$(OTIO_OPTIONS)' $(INSTALL) opentimelineio otio-cmx3600-adapter otio-fcp-adapter
 	touch $@
 
 # The python3 of Apple's developer tools is 3.9.

@@ -154,6 +154,7 @@ def test_a_keyword_that_the_feature_lacks_is_refused(installed_families: None) -
         load("colour", stack_size=8)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_mypy_rejects_exactly_the_wrong_lines(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(SCRIPT)

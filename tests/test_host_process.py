@@ -174,6 +174,7 @@ def run_script(folder: Path, text: str, *arguments: object) -> None:
             raise
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.skipif(sys.platform != "linux", reason="forking is safe only on Linux")
@@ -184,6 +185,7 @@ def test_workers_compute_the_same_embeddings(choice: str, weights: Path, tmp_pat
     run_script(tmp_path, WORKERS, weights, choice)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_worker_loads_a_replaced_checkpoint_and_segment_table(tmp_path: Path, bikes: Path) -> None:
     run_script(tmp_path, REPLACED_FILES, tmp_path / "latest.pth", bikes)

@@ -89,6 +89,7 @@ def test_a_library_that_cannot_be_imported_is_named(replace_versions, monkeypatc
     assert_warnings(get_warnings(caplog), "openpyxl 2.0 is installed")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_library_that_only_a_worker_imports_is_named_once(tmp_path):
     (tmp_path / "opencv_python-3.4.0.dist-info").mkdir()

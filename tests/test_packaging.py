@@ -124,6 +124,7 @@ def test_the_commands_of_the_wheel_run(programs: Path, tmp_path: Path) -> None:
     assert set(listed.split()) >= set(registry.names())
 
 
+@pytest.mark.long
 def test_the_wheel_extracts(programs: Path, bikes: Path, tmp_path: Path) -> None:
     settings = ("--model", "tf_efficientnet_lite0", "--extraction-total", "4", "--runtime", "torch")
     run_isolated(programs / "video-features", "extract", "timm", bikes, *settings, "--device", "cpu", folder=tmp_path)

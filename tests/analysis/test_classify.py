@@ -321,6 +321,7 @@ def test_missing_extra_is_named(events, monkeypatch):
         classify("out", table(*events))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.downloads
 def test_planted_events_are_found_in_real_videos(bikes, bigbuckbunny, carphone):

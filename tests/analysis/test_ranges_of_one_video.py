@@ -118,6 +118,7 @@ def test_overlapping_ranges_are_not_compared_in_pairs(layout):
         assert many / few < 2 * MANY / FEW  # a binary search takes a few more steps
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_calls_of_table_and_search_grow_linearly(tmp_path):
     video = write_video(tmp_path / "a.mp4", list(gray_frames(1)) * MANY, fps=Fraction(1))

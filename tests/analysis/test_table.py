@@ -373,6 +373,7 @@ def test_remote_folder_and_file(run: Path) -> None:
         assert json.load(file) == table(run, per="shot").to_dicts()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_memory_does_not_grow_with_the_rows(tmp_path: Path) -> None:
     peaks = []
@@ -389,6 +390,7 @@ def test_memory_does_not_grow_with_the_rows(tmp_path: Path) -> None:
     assert peaks[1] < 1.5 * peaks[0]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_only_the_shot_with_a_moving_object_is_kept(tmp_path: Path) -> None:
     options: dict[str, Any] = {"seconds": 2.4, "fps": 10, "size": (320, 180)}

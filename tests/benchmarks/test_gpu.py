@@ -114,6 +114,7 @@ def create_offline_python(folder: Path) -> Path:
     return folder / "bin/python"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("extent", ["one model", "every model"])
@@ -139,6 +140,7 @@ def test_packed_folder_runs_offline(extent: str, tmp_path: Path) -> None:
     assert min(line["rows"] for lines in parts.values() for line in lines) > 0
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_long_run_is_compared_with_fp32(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(gpu_parts.TIMES_FOR_RUNS, "video", 1)
@@ -202,6 +204,7 @@ def samples_folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("codecs")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(

@@ -121,6 +121,7 @@ echo "${COMPREPLY[@]}"
 """
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @needs_program("bash")
 def test_bash_completion_imports_no_model_libraries(tmp_path: Path) -> None:

@@ -85,6 +85,7 @@ def test_first_demo_converts_nothing_although_another_model_is_converted(joined,
     assert run.run(progress=False).done == 1
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_second_demo_ignores_other_videos_and_suggests_commands_that_work(joined, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -160,6 +161,7 @@ def assert_within(hit, video, start, end):
 
 
 # The shots of bikes.mp4 start at 0, 1.2, 3.04, 5.48, 7.48 and 9.68 s. What they show is model-labelled.
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.downloads
 def test_clip_finds_each_sentence(tmp_path):
@@ -172,6 +174,7 @@ def test_clip_finds_each_sentence(tmp_path):
     assert "leaked" not in done.stderr  # nanobind's report, if objects of Triton are not collected at exit
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.downloads
 def test_resnet_finds_the_shot_of_each_example(tmp_path):

@@ -94,6 +94,7 @@ def test_a_model_runs_on_a_generated_clip():
     assert re.search(r"timm +ok: tf_efficientnet_lite0 → timm \(\d+, 1280\) with openvino", result.output)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_the_clip_is_long_enough_for_video_and_audio_models(small_r21d, vggish_weights):
     assert "r21d (1, 512)" in doctor("r21d", "--weights", small_r21d).output
@@ -110,6 +111,7 @@ def test_a_fallback_from_openvino_is_a_failure(monkeypatch, tmp_path):
     assert re.search(r"FAILED: .*tf_efficientnet_lite0: OpenVINO cannot run the model \(.*'export'", result.output)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_fallbacks_of_preprocessing_and_tokenizer_are_reported(tmp_path):
@@ -128,6 +130,7 @@ def test_fallbacks_of_preprocessing_and_tokenizer_are_reported(tmp_path):
     assert "its tokenizer is not supported (ByT5Tokenizer" in failure
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_the_other_models_are_checked_after_one_has_failed(monkeypatch, tmp_path):
     monkeypatch.setenv("TORCH_HOME", str(tmp_path))
@@ -178,6 +181,7 @@ def whisper():
     return "speech", "--model", download_whisper_tiny()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.downloads
 @pytest.mark.sample(ci=1)
@@ -341,6 +345,7 @@ def test_apples_gpu_is_compared_too(gpu, small_r21d):
     assert result.exit_code == 0 and get_difference(result.output) == 0 and ": used" not in result.output
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.downloads
 def test_whisper_is_compared_although_it_finds_no_words(gpu, whisper, monkeypatch):

@@ -28,6 +28,7 @@ SCRIPT = "from video_features.__main__ import main; main()"
 MAIN = f"runpy.run_path({str(ROOT / 'main.py')!r}, run_name='__main__')"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows has no such signals")

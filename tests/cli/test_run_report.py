@@ -79,6 +79,7 @@ def test_only_small_models_share_a_small_gpu(words: str, expected: bool, monkeyp
     assert f"'small: {expected}'" in command("extract", *words.split(), "a.mp4", "--isolate").output
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_machine_with_several_gpus_uses_all_of_them(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch

@@ -175,6 +175,7 @@ sys.addaudithook(record)
 """
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_pytorch_is_imported_once_by_the_first_command_and_never_later(tmp_path: Path, carphone: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(RECORD_IMPORTS)

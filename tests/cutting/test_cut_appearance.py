@@ -252,6 +252,7 @@ PLAY = """async () => {
 }"""
 
 
+@pytest.mark.long
 @needs_program("chromium")
 def test_chromium_plays_the_clips(tmp_path: Path) -> None:
     playwright = pytest.importorskip("playwright.sync_api")

@@ -32,6 +32,7 @@ SOURCES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", SOURCES)
 def test_a_click_stays_with_its_flash(name: str, tmp_path: Path) -> None:

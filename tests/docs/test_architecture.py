@@ -41,6 +41,7 @@ def test_files_functions_and_packages_exist() -> None:
     assert [package for package in list_unread_packages() if not (PACKAGE / package).is_dir()] == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_run_takes_the_steps_in_order_and_avoids_the_unread_packages(tmp_path: Path) -> None:
     torch.save(resnet18().state_dict(), tmp_path / "resnet.pth")

@@ -75,6 +75,7 @@ def tiny_detector(tmp_path):
     return save_random(tmp_path / "yolos", transformers.YolosForObjectDetection(config), processor)
 
 
+@pytest.mark.long
 @pytest.mark.downloads
 def test_objects(bikes, detr):
     import open_clip
@@ -140,6 +141,7 @@ def render_slide(text):
     return np.array(image)
 
 
+@pytest.mark.long
 def test_on_screen_text(tmp_path):
     rapidocr = pytest.importorskip("rapidocr")
     first, second = SLIDES
@@ -214,6 +216,7 @@ def test_any_encoder(tiny_qwen, bikes, caplog):
     assert [record.message for record in caplog.records if record.name.startswith("video_features")] == []
 
 
+@pytest.mark.long
 @pytest.mark.downloads
 def test_aesthetic(carphone):
     load_published("clip", "ViT-B/32")
@@ -231,6 +234,7 @@ def test_aesthetic(carphone):
     assert row.aesthetic == pytest.approx(float(expected.mean()), abs=2e-3)
 
 
+@pytest.mark.long
 @pytest.mark.downloads
 def test_guide(bikes, detr, tmp_path, capsys):
     shutil.copytree(EXAMPLES, "examples")

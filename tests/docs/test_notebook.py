@@ -14,6 +14,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.downloads]
 NOTEBOOK = Path(__file__).parents[2] / "notebooks" / "video_features_colab.ipynb"
 
 
+@pytest.mark.long
 def test_the_notebook_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     import nbformat  # here, because other tests should not wait for it
     from nbclient import NotebookClient

@@ -168,6 +168,7 @@ def run_commands_with_fake_models(section, folder):
         run_examples(without_python, folder, {})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("compares_fragments", [False, pytest.param(True, marks=pytest.mark.sweep)])
 def test_commands_replace_the_scripts(compares_fragments, script_globals, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

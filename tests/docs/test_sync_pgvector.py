@@ -133,6 +133,7 @@ def test_steps_with_nan_are_left_out(database, example, installed_families):
     assert database.execute("SELECT step FROM moments ORDER BY step").fetchall() == [(0,), (2,)]
 
 
+@pytest.mark.long
 @pytest.mark.downloads
 def test_command_finds_the_moment_that_search_finds(database, server, bikes):
     extract_all(bikes, "clip", fps=1)

@@ -22,6 +22,7 @@ STABLE_LINE = re.compile(
 LAST_SHOTS_SECONDS = 7.48  # in bikes.mp4, the bicycle leans against a wall from here on (model-labelled)
 
 
+@pytest.mark.long
 def test_tutorial(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     try:
         load("clip", device="cpu", runtime="torch")

@@ -77,12 +77,14 @@ def add_replace_and_copy(*command: object) -> None:
     assert_rows_are_fresh()
 
 
+@pytest.mark.long
 def test_snakemake() -> None:
     snakemake = require_program("snakemake", PROGRAMS)
     save_file("Snakefile")
     add_replace_and_copy(snakemake, "--cores", "2")
 
 
+@pytest.mark.long
 @needs_program("make")
 def test_make() -> None:
     save_file("Makefile")
@@ -90,6 +92,7 @@ def test_make() -> None:
     run("make", "--question")  # fails unless everything is up to date
 
 
+@pytest.mark.long
 @needs_program("git")
 def test_dvc(tmp_path: Path) -> None:
     dvc = require_program("dvc", PROGRAMS)

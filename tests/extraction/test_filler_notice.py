@@ -152,6 +152,7 @@ def test_unpickled_extractor_warns(caplog):
     assert_warnings(get_warnings(caplog), "1 distinct frame of 4")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_workers_warn_once(tmp_path, synthetic_checkpoint, caplog):
     videos = [write_video(tmp_path / f"{count}.mp4", gray_frames(count)) for count in (16, 17)]

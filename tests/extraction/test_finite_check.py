@@ -103,6 +103,7 @@ def test_extraction_stops_after_five_non_finite_steps(wrong: Wrong, video: Path)
         load("wrong", device="cpu").extract(video)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_other_features_and_videos_still_complete(wrong: Wrong, video: Path, tmp_path: Path) -> None:
     wrong.values[29] = float("inf")

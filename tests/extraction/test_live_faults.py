@@ -169,6 +169,7 @@ def test_placeholder_length_is_ignored(model, arguments):
     assert not whole.warnings
 
 
+@pytest.mark.long
 def test_live_quality_equals_the_quality_of_a_file():
     pytest.importorskip("cv2")
     cuts = "negate=enable='between(n,20,21)+between(n,50,90)+between(n,110,117)*lt(mod(n,4),2)'"

@@ -376,6 +376,7 @@ def test_frame_step_decodes_no_more_than_a_rate(suffix: str, tmp_path: Path, mon
     assert len(decoded) - by_rate <= by_rate + gop_size < 240 / 2
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(

@@ -84,6 +84,7 @@ def extract_with_saved_shots(video: Path | Video, folder: Path, **settings: Any)
     return outcome.features
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
@@ -105,6 +106,7 @@ def test_video_is_decoded_once(
     assert_same(fused.features, extract_with_saved_shots(video, tmp_path / "saved", **settings))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_loaded_clip_model_decodes_once(
     film: Path, passes: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -115,6 +117,7 @@ def test_loaded_clip_model_decodes_once(
     assert_same(fused, extract_with_saved_shots(film, tmp_path))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("max_held", [10, 140, 200])

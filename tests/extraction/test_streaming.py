@@ -260,6 +260,7 @@ def test_gray_frames(convert):
     assert outcome.features.embeddings.tolist() == expected
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_memory_is_flat():
     sizes = []

@@ -153,6 +153,7 @@ def test_last_hidden_state_is_a_declared_map(caplog):
     assert not caplog.text
 
 
+@pytest.mark.long
 def test_guess_is_reported_once_in_each_run_with_workers(tmp_path, caplog):
     model = make_model(nn.AdaptiveAvgPool2d(1), nn.Flatten())
     np.save(tmp_path / "wide.npy", WIDE)

@@ -344,6 +344,7 @@ def test_search_and_viewer_read_members(clips: Clips, installed_families: None) 
         wait_until(lambda: viewer_run.fetch(address, f"api/videos/{video['id']}/preview")[1]["is_ready"])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("suffix", ["tar", "tar.gz"])
 def test_two_jobs_finish_although_one_is_killed(suffix: str, clips: Clips) -> None:

@@ -114,6 +114,7 @@ def test_path_objects_are_paths():
     assert table.to_dicts() == [{"path": "a.mp4", "start_seconds": None, "end_seconds": None, "mask": "a.png"}]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("missing", "table"), [("pyarrow", "pandas.DataFrame({'video': ['a.mp4']})"), ("pandas", "pyarrow.table(COLUMNS)")]
@@ -345,6 +346,7 @@ def test_extract_and_plan_take_the_settings_of_a_list(videos):
     assert planned.location == "video/a.mp4"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_table_classify_and_cut_read_a_frame(videos):
     frame = make_frame(label=["x", "y", "x", "y"]).rename(columns={"video": "take"})

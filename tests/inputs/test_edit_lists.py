@@ -160,6 +160,7 @@ def test_timecodes_are_mapped_into_the_file(start: str, text: str, tmp_path: Pat
     assert listed_frames(tmp_path / "list", Fraction(25), video_root=tmp_path, source_fps=25) == [(10, 20)]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_more_than_999_shots_at_120_fps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     cut_before(monkeypatch, [])

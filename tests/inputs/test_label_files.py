@@ -52,6 +52,7 @@ def test_label_file_applies_to_the_only_video_or_the_matching_stem(name: str) ->
     assert [bool(result.reasons) for result in plan(["a.mp4", "b.mp4"], "colour", segments=name)] == [False, True]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_label_file_matching_holds_in_workers_and_retries() -> None:
     Path("a.srt").write_text(LABELS["a.srt"])

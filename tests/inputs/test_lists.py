@@ -373,6 +373,7 @@ def test_invalid_shard_is_rejected(shard: str) -> None:
         RunSettings(shard=shard)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_segments_are_extracted_under_their_ids(tmp_path: Path) -> None:
     video = write_video(tmp_path / "a.mp4", gray_frames(30))

@@ -454,6 +454,7 @@ def test_estimated_duration_does_not_count_as_truncation(tmp_path: Path, small_v
     assert features.end_seconds[-1] == pytest.approx(30, abs=1)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_damaged_audio_does_not_fail_video_features(tmp_path: Path, small_vggish: Load, vggish_weights: Path) -> None:
     path = write_audio(

@@ -34,6 +34,7 @@ def fuzz(*words: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=TIMEOUT_SECONDS)
 
 
+@pytest.mark.long
 def test_damaged_files_give_features_or_a_reason(tmp_path: Path) -> None:
     ended = fuzz("--files", FILES, "--keep", tmp_path)
     assert ended.returncode == 0, f"{ended.stdout}\n{ended.stderr[-3000:]}"

@@ -108,6 +108,7 @@ FILES: dict[str, Callable[[Path], Path]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=2)
 @pytest.mark.parametrize("name", FILES)
 def test_frames_stay_on_the_gpu_until_it_fails(with_driver: Executor, tmp_path: Path, name: str) -> None:

@@ -103,6 +103,7 @@ def test_pickled_reader_refuses_a_changed_file(path):
         video.get_audio(8000)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @needs_fork
 def test_forked_processes_read_and_free_inherited_readers(path, tmp_path):
@@ -111,6 +112,7 @@ def test_forked_processes_read_and_free_inherited_readers(path, tmp_path):
     run_script(tmp_path, FORKS)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @needs_fork
 def test_dataset_of_the_manual_gives_equal_batches_in_any_worker(path, tmp_path):

@@ -188,6 +188,7 @@ def test_undefined_names_in_a_model_file() -> None:
     assert outcome.features.embeddings.tolist() == [[1.0] * 12]  # a white frame
 
 
+@pytest.mark.long
 @pytest.mark.sample(quick=0, ci=["torch"])
 @pytest.mark.parametrize("runtime", ["torch", "openvino"])
 def test_undefined_names_in_a_class_for_a_worker(runtime: str) -> None:

@@ -42,6 +42,7 @@ def test_first_run_finds_the_default_weights_without_pytorch(tmp_path, monkeypat
     subprocess.run([sys.executable, "-c", program], check=True)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_only_a_run_of_every_frame_is_batched(runtime, carphone, synthetic_checkpoint, tmp_path, caplog, monkeypatch):

@@ -60,6 +60,7 @@ def test_each_embedding_depends_only_on_its_clip(
         assert alone.shape == (1, 512) and error < 1e-6
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_too_short_video_reports_minimum_frame_count(tmp_path: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     video = write_video(tmp_path / "short.mp4", gray_frames(10))
@@ -292,6 +293,7 @@ def test_mismatched_key_is_reported_by_its_published_name(
     assert not list((tmp_path / "out").rglob("*.npy"))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_predictions_are_kinetics_classes_with_their_time_span(
     bikes: Path, synthetic_checkpoint: CheckpointFactory

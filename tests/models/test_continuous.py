@@ -223,6 +223,7 @@ def test_pipe_gives_the_steps_of_its_file(checkpoint, tmp_path):
     assert_close(np.concatenate([piece.embeddings for piece in pieces]), average(states, ends - 5, ends))
 
 
+@pytest.mark.long
 @pytest.mark.sample(quick=0, ci=1)
 @pytest.mark.parametrize("settings", [{"steps": 1}, {"every": "10s"}], ids=str)
 def test_memory_does_not_grow_with_the_recording(settings, checkpoint, tmp_path):
@@ -339,6 +340,7 @@ def test_real_speech_matches_transformers(name, tmp_path):
         assert_close(features.embeddings, average(states, edges[:-1], edges[1:]))
 
 
+@pytest.mark.long
 @pytest.mark.downloads
 def test_ctc_head_reads_the_steps_of_a_long_recording(tmp_path):
     folder = download_or_skip(WAV2VEC2)

@@ -75,6 +75,7 @@ def test_mean_of_integers_is_reported(caplog):
     assert "averaged" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_dictionary_is_converted_at_the_size_of_the_video(runtime):
     model = Apply(lambda batch: {"half": batch[:, :, ::2], "color": mean_color(batch)})
@@ -422,6 +423,7 @@ def test_what_a_run_leaves_in_globals_is_no_change(statement):
     assert try_saving(model) == "refused"
 
 
+@pytest.mark.long
 def test_worker_does_not_run_with_another_config(monkeypatch):
     Path("color_net.py").write_text("GAIN = 1")
     monkeypatch.syspath_prepend(Path.cwd())
@@ -431,6 +433,7 @@ def test_worker_does_not_run_with_another_config(monkeypatch):
         save(model, isolate=True)
 
 
+@pytest.mark.long
 def test_model_of_transformers_that_has_run_works_in_a_worker_with_its_processor():
     import transformers
 

@@ -99,6 +99,7 @@ def test_editing_an_imported_module_changes_the_model():
         save("color.py")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("forged", [pytest.param(False, marks=pytest.mark.slow), True])
 def test_reading_a_folder_runs_no_file(forged):
     save("color.py")
@@ -167,6 +168,7 @@ def test_class_of_a_notebook_is_identified_by_its_code():
         save(run_cell(COLOR.replace("Avg", "Max"))["Color"])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_workers_run_the_models_as_they_were_at_the_start():
     cls = run_cell(COLOR.replace('"color"', '"cell"'))["Color"]
@@ -227,6 +229,7 @@ def test_module_and_extractor_do_not_affect_each_other():
         assert_close(used.extract(FRAMES, source_fps=4), make_module().eval()(PIXELS / 255))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_outputs_are_tied_to_weights_structure_and_transform():
     def rotate(degrees):

@@ -165,6 +165,7 @@ def test_text_embedding_needs_a_tokenizer(tmp_path: Path) -> None:
         embed_text("hf_audio", "rain", model=str(folder))
 
 
+@pytest.mark.long
 def test_several_files_in_a_new_process(checkpoint: Callable[[str], Path], tmp_path: Path) -> None:
     # The checkpoint's metadata is cached, so the preprocessing threads are the first to need transformers.
     paths = [write_audio(tmp_path / f"{k}.wav", tones(k, 16_000)) for k in (2, 3, 4, 5)]

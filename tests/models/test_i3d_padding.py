@@ -96,6 +96,7 @@ def pytorch_i3d(checkpoint: Path, tmp_path: Path) -> Path:
     return tmp_path / "charades.pt"
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("settings", "epsilon"), [({}, 1e-3), ({"epsilon": 1e-5}, 1e-5), ({"checkpoint": "tfhub"}, 1e-5)]

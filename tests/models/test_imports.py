@@ -54,6 +54,7 @@ def test_importing_families_imports_no_model_library(tmp_path: Path) -> None:
     assert set(names) <= set(modules) and not LIBRARIES & set(modules)
 
 
+@pytest.mark.long
 def test_second_build_imports_no_model_library(tmp_path: Path) -> None:
     ordered = {"timm": BUILT["timm"], **BUILT}  # timm's names are not cached once open_clip has imported timm
     first, again = (run_python(BUILD, json.dumps(ordered), home=tmp_path) for _ in range(2))

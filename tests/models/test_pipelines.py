@@ -103,6 +103,7 @@ def test_timm_at_another_rate(bikes: Path, rate: str) -> None:
     assert retrieval_accuracy(actual, expected) >= 0.95
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_clip_at_another_rate(bikes: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     extractor = load("clip", weights=synthetic_checkpoint("clip", "clip_ViT-B_32"), fps=5)
@@ -123,6 +124,7 @@ def test_resnet18_at_another_rate(bigbuckbunny: Path, synthetic_checkpoint: Chec
     assert retrieval_accuracy(actual, expected) >= 0.95
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("runtime", "count"), [("torch", 2), ("preparing", 1)], indirect=["runtime"])

@@ -94,6 +94,7 @@ def test_default_clip_checkpoint_from_the_hub(
     np.testing.assert_allclose(actual, expected, atol=1e-4 * np.abs(expected).max())
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("feature", "checkpoint", "settings"),

@@ -237,6 +237,7 @@ def test_dark_content_is_not_a_bar() -> None:
     assert not measure(np.stack([moon, moon * 0])[..., None].repeat(3, axis=-1))["borders"].any()
 
 
+@pytest.mark.long
 def test_order_of_real_clips_is_independent_of_resolution_and_codec(
     tmp_path: Path, bikes: Path, bigbuckbunny: Path, carphone: Path
 ) -> None:

@@ -64,6 +64,7 @@ def test_slowfast_matches_pytorchvideo(name: str, synthetic_checkpoint: Checkpoi
     assert error(logits, GOLDEN[f"{name}_224/logits"]) < 1e-4
 
 
+@pytest.mark.long
 @slow
 def test_slow_matches_pytorchvideo(synthetic_checkpoint: CheckpointFactory) -> None:
     extractor = load("slowfast", model="slow_r50", weights=synthetic_checkpoint("slowfast", "slow_r50"), show_pred=True)
@@ -90,6 +91,7 @@ def hero_frames() -> npt.NDArray[np.uint8]:
     return synthetic_weights.network_input("hero", (HERO_FRAMES, 224, 224, 3), 0, 256).astype(np.uint8)
 
 
+@pytest.mark.long
 @slow
 def test_features_match_hero(hero: Extractor) -> None:
     """The last clip, which is padded. test_recipe_parity.py has a full one."""
@@ -127,6 +129,7 @@ def test_slowfast_preprocessing_matches_pytorchvideo(shape: tuple[int, int]) -> 
     assert np.abs(actual - expected).max() < 1e-3  # PyTorch versions round positions differently; one level is 0.017
 
 
+@pytest.mark.long
 @slow
 def test_i3d_resnet50_matches_pytorch_conversion(caffe2: Caffe2) -> None:
     weights = caffe2("i3d_nonlocal")
@@ -148,6 +151,7 @@ def carphone_frames(x86_pixels: None) -> npt.NDArray[np.uint8]:
         return np.stack([frame.rgb for frame in itertools.islice(iter_frames(video), I3D_FRAMES)])
 
 
+@pytest.mark.long
 @slow
 def test_i3d_resnet50_end_to_end(caffe2: Caffe2, carphone_frames: npt.NDArray[np.uint8]) -> None:
     script = {"frame_step": 1, "mean": 0.5, "std": 0.5}  # the input of the script that gave the expected values
@@ -173,6 +177,7 @@ def test_hero_sampling_depends_on_native_rate(tmp_path: Path, caffe2: Caffe2, mo
     assert np.abs(levels.flatten() - expected).max() < 6
 
 
+@pytest.mark.long
 @slow
 def test_i3d_resnet50_loads_converted_checkpoint(tmp_path: Path, caffe2: Caffe2) -> None:
     """Converted files have other keys, and no `num_batches_tracked`."""

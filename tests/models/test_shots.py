@@ -66,6 +66,7 @@ def test_probabilities_match_pytorch_port(port: Any, runtime: str) -> None:
     assert actual.values["shots"][:, 0] == pytest.approx([cuts[2], cuts[48], 0], abs=1e-5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_real_videos_and_an_edited_film(runtime: str) -> None:
     extractor = load("shots", transitions="drop")
@@ -80,6 +81,7 @@ def test_real_videos_and_an_edited_film(runtime: str) -> None:
         assert frames == pytest.approx([edit.first, edit.stop], abs=0 if edit.kind == "cut" else 1), edit
 
 
+@pytest.mark.long
 def test_fast_finds_the_same_cuts_and_shares_a_folder(bikes: Path, tmp_path: Path) -> None:
     (outcome,) = extract(bikes, "shots", fast=True, output=tmp_path)
     assert in_frames(outcome.features) == [[first, last + 1] for first, last in SCENES["bikes"]]
@@ -156,6 +158,7 @@ def test_loaded_extractor_detects_shots_itself(film: Path) -> None:
     assert in_frames(load("colour", per="shot").extract(film, start_seconds=0.3)) == [[9, 20], [20, 49]]
 
 
+@pytest.mark.long
 def test_no_clip_of_any_family_crosses_a_cut(
     tmp_path: Path, hf_video: Any, pe_av: Path, embeddinggemma: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

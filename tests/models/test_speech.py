@@ -170,6 +170,7 @@ def test_video_without_speech_is_done(tmp_path: Path) -> None:
     assert speech.texts == [] and speech.values["speech"].shape == (0, 1)
 
 
+@pytest.mark.long
 def test_repeated_sentences_are_neither_dropped_nor_multiplied(
     transcribe: Transcribe, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -234,12 +235,14 @@ def test_short_utterance_takes_the_language_of_the_recording(transcribe: Transcr
     assert speech.record["source"]["languages"] == ["fr"] and speech.start_seconds[0] < 1
 
 
+@pytest.mark.long
 def test_language_may_change_within_a_recording(transcribe: Transcribe) -> None:
     speech = transcribe(Recording().say(*SENTENCES[:5]).pause(6).say(*FRENCH[:2], language="fr"))
     assert speech.record["source"]["languages"] == ["en", "fr"]
     assert {"please", "vous"} <= set(get_words(speech))
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("pause", [0.3, 3])
 def test_language_may_change_within_a_window(transcribe: Transcribe, pause: float) -> None:
@@ -251,6 +254,7 @@ def test_language_may_change_within_a_window(transcribe: Transcribe, pause: floa
     assert (speech.end_seconds[:-1] <= speech.start_seconds[1:]).all()
 
 
+@pytest.mark.long
 def test_change_of_language_without_a_pause_is_reported(
     transcribe: Transcribe, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -259,6 +263,7 @@ def test_change_of_language_without_a_pause_is_reported(
     assert "recording.wav: the language at" in caplog.text
 
 
+@pytest.mark.long
 def test_unclear_second_language_is_reported(
     transcribe: Transcribe, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -369,12 +374,14 @@ def test_translate_gives_english(transcribe: Transcribe) -> None:
     assert {"you", "conference"} <= set(words) and "vous" not in words
 
 
+@pytest.mark.long
 def test_prompt_gives_the_spelling_of_a_name(transcribe: Transcribe) -> None:
     recording = Recording().say("demo-thanks")
     assert "asterix" not in get_words(transcribe(recording))
     assert "asterix" in get_words(transcribe(recording, prompt="Asterix, the Asterix open source PBX."))
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("first", [0, 2])  # moves the edge to other words
 def test_no_word_is_lost_or_doubled_in_speech_without_pauses(transcribe: Transcribe, first: int) -> None:
@@ -386,6 +393,7 @@ def test_no_word_is_lost_or_doubled_in_speech_without_pauses(transcribe: Transcr
     assert (speech.end_seconds[:-1] <= speech.start_seconds[1:]).all()
 
 
+@pytest.mark.long
 def test_no_word_is_lost_or_doubled_between_windows_that_end_in_pauses(transcribe: Transcribe) -> None:
     recording = Recording().say(*SENTENCES, pause=0.3)
     assert recording.seconds > 35
@@ -399,6 +407,7 @@ def test_no_time_lies_past_the_end(transcribe: Transcribe) -> None:
     assert recording.seconds - TOLERANCE_SECONDS < speech.end_seconds.max() <= recording.seconds
 
 
+@pytest.mark.long
 def test_times_do_not_drift_and_memory_does_not_grow_in_an_hour(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -509,6 +518,7 @@ def test_dry_run_estimates_the_words(tmp_path: Path) -> None:
     assert planned.shapes["speech"]["speech"] == (pytest.approx(len(recording.words), rel=0.25), 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_second_run_in_openvino_imports_no_pytorch(talks: dict[Path, Recording], tmp_path: Path) -> None:
     pytest.importorskip("openvino")

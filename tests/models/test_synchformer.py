@@ -42,6 +42,7 @@ def frames(bikes: Path, x86_pixels: None) -> Frames:
         return np.stack([frame.rgb for frame, _ in zip(iter_frames(source), range(16), strict=False)])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_features_match_mmaudio(weights: Path, frames: Frames) -> None:
     features = load("synchformer", weights=weights, device="cpu").extract(frames, source_fps=25)

@@ -20,6 +20,7 @@ def assert_close(actual: Any, expected: Any) -> None:
     np.testing.assert_allclose(actual, expected, atol=1e-3 * np.abs(expected).max())
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.downloads
 @pytest.mark.parametrize("runtime", ["torch", "openvino"], indirect=True)

@@ -121,6 +121,7 @@ def test_quantization_matches_audioset(load_with_pca: Load, pca: Path) -> None:
     assert len(np.unique(expected)) > 20
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("settings", [{}, {"before_relu": False}])
 def test_post_process_end_to_end(vggish_weights: Path, pca: Path, bigbuckbunny: Path, settings: dict[str, Any]) -> None:

@@ -315,6 +315,7 @@ def test_interrupted_write_is_repeated_and_foreign_arrays_are_kept():
     assert statuses(extract_all("v", "count.py")) == ["done", "failed"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_killed_job_resumes_as_an_array_with_workers(monkeypatch):
     Path("list.csv").write_text("path,id,factor\n" + "".join(f"v/a.mp4,row{k},{k}\n" for k in range(1, 9)))

@@ -193,6 +193,7 @@ def test_fast_loads_only_the_default_model_in_bf16(checkpoint, video, monkeypatc
         assert answer(fast=True) == answer(precision="bf16") != answer(fast=True, precision="fp32")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.downloads
 def test_trained_smolvlm_equals_a_plain_script(bikes, tmp_path):

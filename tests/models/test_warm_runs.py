@@ -153,6 +153,7 @@ def test_warm_run_imports_no_model_library(feature: str, name: str, tmp_path: Pa
         assert_close(np.load(tmp_path / "texts.npy"), embed_text(feature, TEXTS, runtime="torch", **model))
 
 
+@pytest.mark.long
 def test_warm_run_needs_no_cached_metadata(
     vggish_weights: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

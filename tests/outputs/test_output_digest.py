@@ -105,6 +105,7 @@ def test_each_kind_of_change(format):
     check_changes(format, [*HARMLESS, *HARMFUL, "rename"])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @settings(max_examples=8, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.sampled_from(["numpy", "pt", "parquet", "lance"]), st.lists(st.sampled_from(HARMLESS + HARMFUL), max_size=6))

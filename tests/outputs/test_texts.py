@@ -161,6 +161,7 @@ def test_replies_of_a_ray_worker_have_the_words(
     assert [outcome.features.texts for (outcome,) in reply.outcomes] == list(WORDS.values())
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_worker_processes_save_the_words(recordings: list[Path], tmp_path: Path) -> None:
     words = command("extract", "speech", *recordings, "-o", tmp_path / "out", "--format", "parquet", "--device", "cpu")

@@ -59,6 +59,7 @@ def read_trace(path):
     return [int(line.split()[1]) for line in path.read_text().splitlines()] if path.exists() else []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_crash_fails_one_video_and_redirected_output_is_utf8(environment, tmp_path):
     write_gray_video(tmp_path / "videos/a → 视频.avi", CRASHING_LEVEL, frames=64)
@@ -69,6 +70,7 @@ def test_crash_fails_one_video_and_redirected_output_is_utf8(environment, tmp_pa
     assert read_levels(tmp_path / "out") == {"b é": 50}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_two_commands_share_the_videos_of_one_folder(environment, tmp_path):
     levels = {str(level): level for level in range(50, 62)}

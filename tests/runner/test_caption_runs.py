@@ -93,6 +93,7 @@ def count_tokens() -> int:
     return Path("tokens").stat().st_size if Path("tokens").exists() else 0
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("isolation", ["--isolate", "--no-isolate"])
 def test_slow_answer_is_no_stall(isolation, start):
@@ -102,6 +103,7 @@ def test_slow_answer_is_no_stall(isolation, start):
     assert "no progress" not in output
 
 
+@pytest.mark.long
 @needs_signals
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("isolation", ["--no-isolate", "--isolate"])
@@ -114,6 +116,7 @@ def test_ctrl_c_stops_within_an_answer(isolation, start):
     assert 0 < count_tokens() < 40 and not list(Path("out").rglob("*.npy"))
 
 
+@pytest.mark.long
 @needs_signals
 def test_killed_run_resumes(start, checkpoint):
     process = start("a.mov", "b.mov", "--no-isolate", "--max-tokens", 30)
@@ -127,6 +130,7 @@ def test_killed_run_resumes(start, checkpoint):
         assert load_features("out", video=video).texts == load_features("whole", video=video).texts
 
 
+@pytest.mark.long
 def test_several_devices_give_the_same_results(checkpoint, caplog):
     settings = {"model": checkpoint("smolvlm"), "max_tokens": 3, "questions": QUESTIONS}
     extract_all(["a.mov", "b.mov"], "caption,ask", "one", **settings)

@@ -153,6 +153,7 @@ def server():
     server.stop()
 
 
+@pytest.mark.long
 @pytest.mark.skipif(MISSING is not None, reason=str(MISSING))
 @pytest.mark.sample(quick=0, ci=["frames"])
 @pytest.mark.parametrize("kind", KINDS)

@@ -46,6 +46,7 @@ def test_the_number_of_frames_is_known_before_they_are_decoded(
     assert expected > 0
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_plan_matches_the_extraction(bikes: Path, synthetic_checkpoint: Callable[[str, str], Path]) -> None:
     features: dict[str, dict[str, Any]] = {

@@ -107,6 +107,7 @@ def test_old_command_undoes_a_failed_overwrite(format, caplog):
     assert not Path("out/.replaced").exists()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("format", ["numpy", "parquet"])
@@ -114,6 +115,7 @@ def test_old_command_undoes_a_failed_overwrite_in_a_bucket(format, s3, tmp_path,
     check_failed_overwrite_is_undone(f"{s3}/{tmp_path.name}", format, caplog)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_legacy_files_in_a_bucket_are_renamed_by_a_run_that_saves(s3, tmp_path):
     url = f"{s3}/{tmp_path.name}"

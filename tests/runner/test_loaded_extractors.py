@@ -139,6 +139,7 @@ def test_extractors_of_one_feature_are_named_after_their_models(
     assert [outcome.features for outcome in outcomes] == [extractor.extract(video) for extractor in extractors]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_workers_get_the_module_as_it_was_loaded(video: Path) -> None:
     module = nn.Sequential(nn.Conv2d(3, 2, 1), nn.AdaptiveAvgPool2d(1), nn.Flatten())

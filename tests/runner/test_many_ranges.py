@@ -166,6 +166,7 @@ def test_random_rows_equal_each_range_alone(
     check_rows(rows, extract_all(iter(rows), feature, None, **settings), feature, **settings)
 
 
+@pytest.mark.long
 @pytest.mark.sample(quick=1, ci=2)
 @pytest.mark.parametrize(("feature", "settings"), [("loudness", {}), (FramesWithAudio, {"fps": 8})])
 def test_random_rows_of_more_files_than_stay_open(recording: Recording, feature: Any, settings: dict[str, Any]) -> None:
@@ -193,6 +194,7 @@ def test_deinterlaced_range_equals_ffmpegs_yadif(
     assert decoded["video"] < first
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_random_rows_with_two_workers_after_a_kill(recording: Recording, tmp_path: Path) -> None:
     rows = draw_rows(map(recording, [*VIDEOS, "loud.mp3"]), seed=6, count=6)
@@ -246,6 +248,7 @@ def test_frames_with_audio_cost_one_pass(recording: Recording, decoded: Counter[
     assert decoded["audio"] <= one_pass["audio"] and decoded["video"] <= one_pass["video"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_shuffled_rows_of_many_files_cost_about_one_pass(tmp_path: Path, decoded: Counter[str]) -> None:
     paths = [

@@ -179,6 +179,7 @@ def test_failures_are_named_and_retried(video: Path) -> None:
     ]
 
 
+@pytest.mark.long
 def test_isolated_worker(video: Path, tmp_path: Path) -> None:
     words = command("extract", f"{RED},{BLUE}", video, f"--{BLUE}.fps", 1, "--log-json")
     result = subprocess.run(words, env=install(tmp_path / "site"), capture_output=True, text=True, check=True)

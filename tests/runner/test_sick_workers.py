@@ -40,6 +40,7 @@ def run_out_of_memory(rgb: Any) -> None:
     raise MemoryError("Unable to allocate 20.0 MiB")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_sick_process_is_retired_and_a_video_that_no_process_can_take_fails_alone(
     videos: list[Path], tmp_path: Path

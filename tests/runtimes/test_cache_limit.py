@@ -69,6 +69,7 @@ def test_the_command_shows_and_clears_the_cache_but_keeps_weights():
     assert weights.exists() and not any(cache_folder().iterdir()) and was_converted("a")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_new_prompts_reuse_the_converted_model_and_cached_prompts_need_no_pytorch(tmp_path, monkeypatch):
     vision = {"layers": 1, "width": 64, "patch_size": 32, "image_size": 64}

@@ -107,6 +107,7 @@ def resnet(synthetic_checkpoint: Callable[[str, str], Path]) -> list[Any]:
     return ["resnet", "--model", "resnet18", "--weights", synthetic_checkpoint("resnet", "resnet18")]
 
 
+@pytest.mark.long
 def test_each_worker_touches_only_its_gpu_and_sleeps_during_passes(extract: Any, resnet: list[Any]) -> None:
     lengths = [70, 71, 72, 73]
     _, processes = extract(*resnet, "--batch-size", 1, lengths=lengths, gpus=2)
@@ -158,6 +159,7 @@ for model, settings in runs:
 """
 
 
+@pytest.mark.long
 def test_own_models_have_the_contexts_and_limits_of_a_built_in_model(tmp_path: Path, resnet: list[Any]) -> None:
     (tmp_path / "mine.py").write_text(OWN_MODEL)
     output, processes = run_python("-c", EXTRACT_ON_TWO_GPUS, resnet[-1], tmp_path / "mine.py", gpus=2)
@@ -172,6 +174,7 @@ def test_workers_share_a_named_gpu(extract, resnet):
     assert [process.gpus for process in processes] == [[0]] * 3
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("when", ["loading", "running"])
 def test_model_that_needs_the_whole_gpu_gets_one_worker(when, extract, tmp_path):
@@ -183,6 +186,7 @@ def test_model_that_needs_the_whole_gpu_gets_one_worker(when, extract, tmp_path)
     assert output.count("continuing with one") == 1
 
 
+@pytest.mark.long
 def test_workers_return_after_a_video_that_never_fits(tmp_path):
     (tmp_path / "mine.py").write_text(LARGE_ACTIVATIONS.replace("5 * 2**30", "2**40 if inputs == 1 else 1"))
     videos = [write_video(tmp_path / f"{count}.mp4", np.zeros((count, 16, 16, 3), np.uint8)) for count in range(1, 30)]
@@ -192,16 +196,19 @@ def test_workers_return_after_a_video_that_never_fits(tmp_path):
     assert len(processes) >= 4  # one or two at first, one alone, and two again
 
 
+@pytest.mark.long
 def test_full_gpu_is_reported_once(extract: Any, resnet: list[Any]) -> None:
     output, _ = extract(*resnet, lengths=[4], mib=16 * 1024, taken_mib=15 * 1024)
     assert output.count("less than 2GB free") == 1 and "--device cpu" in output
 
 
+@pytest.mark.long
 def test_doctor_rejects_a_gpu_that_returns_zeros(resnet: list[Any]) -> None:
     output, _ = run_python("-m", "video_features", "doctor", *resnet, status=1)
     assert "1.0e+00" in output, output
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("option", "wsl"), [("--isolate", 0), ("--no-isolate", 1)])
 def test_raft_at_1080p_stays_within_12_gib(extract: Any, synthetic_checkpoint: Any, option: str, wsl: int) -> None:
@@ -210,6 +217,7 @@ def test_raft_at_1080p_stays_within_12_gib(extract: Any, synthetic_checkpoint: A
     assert process.peak < 12 * GIB
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("size", "machine"),
@@ -226,6 +234,7 @@ def test_raft_uses_tiles_on_a_small_gpu(extract: Any, synthetic_checkpoint: Any,
     assert process.peak < machine["mib"] * 2**20 and "system RAM" not in output
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("size", "pairs", "mib", "remedy"),
@@ -241,6 +250,7 @@ def test_raft_volume_beyond_32_bits_counts_as_too_large(
     assert remedy in output
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("options", "level"),
@@ -265,6 +275,7 @@ def test_allocator_logs_recovered_errors_only_on_request(
     assert process.ooms and ("allocation failed with OOM" in output) == bool(options or level)
 
 
+@pytest.mark.long
 def test_queued_frames_of_tiled_raft_do_not_fill_the_gpu(extract: Any, synthetic_checkpoint: Any) -> None:
     raft = ["raft", "--weights", synthetic_checkpoint("raft", "raft"), "--num-flow-updates", 1, "--batch-size", 128]
     _, (process,) = extract(*raft, "--device", "cuda", lengths=[48], size=(1080, 1920), mib=4096)
@@ -292,6 +303,7 @@ def test_tiled_lookup_at_4k_waits_once_and_has_bounded_memory() -> None:
     assert count_kernels(still) < 1000 < count_kernels(scattered)
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("machine", [{"mib": 4096}, {**WSL, "mib": 1024}], ids=["fits", "spills"])
 def test_large_crops_of_small_frames(extract: Any, resnet: list[Any], machine: dict[str, int]) -> None:
@@ -308,7 +320,7 @@ ORIGINAL_MODELS = {
     "r21d": ({"stack_size": 4}, "fp32", "tf32"),
     "raft": ({"num_flow_updates": 1}, "fp32", "tf32"),
     "resnet": ({}, "fp16", "fp16"),
-    "s3d": ({"stack_size": 13}, "fp32", "tf32"),
+    "s3d": ({"stack_size": 13}, "fp16", "fp16"),
     "timm": ({"model": "tf_efficientnet_lite0"}, "fp16", "fp16"),
     "vggish": ({}, "fp32", "tf32"),
 }
@@ -655,6 +667,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("computes", [1, 0])
 @pytest.mark.parametrize("precision", ["fp32", "bf16"])

@@ -67,6 +67,7 @@ if multiprocessing.parent_process() and os.path.exists(FOLDER + "/small_node"):
 """
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.skipif(os.name != "posix", reason="needs SIGKILL")
 def test_run_continues_in_pytorch_if_a_cached_model_does_not_fit(tmp_path):
@@ -77,6 +78,7 @@ def test_run_continues_in_pytorch_if_a_cached_model_does_not_fit(tmp_path):
     check_colors(extract_all(videos, model, "second", isolate=True), "torch")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_conversion_that_hangs_is_abandoned(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr("video_features.runner.engines.process_executor.MAX_CONVERSION_SECONDS", 0)
@@ -86,6 +88,7 @@ def test_conversion_that_hangs_is_abandoned(tmp_path, monkeypatch, caplog):
     assert "took more than 8 s" in warning
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_conversion_counts_against_no_limit(tmp_path, caplog):
     model, videos = write_model_and_videos(tmp_path, while_converting="time.sleep(9)")

@@ -161,6 +161,7 @@ def test_second_command_uses_the_conversion_of_the_first(carphone, synthetic_che
     assert "1 skipped" in messages and resumed == first
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_loaded_extractors_convert_in_one_announced_process(monkeypatch, caplog):
     caplog.set_level(logging.INFO, "video_features")

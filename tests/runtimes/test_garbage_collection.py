@@ -28,6 +28,7 @@ def test_garbage_of_a_pause_is_collected_later(is_own, monkeypatch):
     assert garbage() is None
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_collector_runs_again_after_preloading_pytorch():
     code = (

@@ -379,6 +379,7 @@ def test_outputs_near_zero_may_differ(runtime: str, monkeypatch: pytest.MonkeyPa
     assert "openvino" in run.runtime.name
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere nothing is forked")
 def test_a_conversion_starts_no_process(tmp_path: Path) -> None:
@@ -445,6 +446,7 @@ def test_features_agree_across_runtimes(runtime: str, tmp_path: Path) -> None:
     assert np.abs(ours.values["timm"] - expected).max() <= 1e-4 * np.abs(expected).max()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("runtime", ["openvino"], indirect=True)
 def test_openvino_caps_the_batch_size(runtime: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

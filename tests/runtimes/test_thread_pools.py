@@ -26,6 +26,7 @@ print(found, torch.get_num_threads())
 """
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @needs_program("taskset")
 def test_core_count_matches_pytorch() -> None:

@@ -125,6 +125,7 @@ def test_listing_is_paginated(s3: str) -> None:
     assert not objects(f"{s3}/large")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_object_storage_requests_are_concurrent(s3: str, tmp_path: Path) -> None:
     """Each video costs one request, for its sidecar, and a listing returns up to 1,000 files.

@@ -117,6 +117,7 @@ def test_open_seek_select_export_and_go_back(open_page: Any, run: Path, tmp_path
     assert page.locator(".videos li").count() == 1
 
 
+@pytest.mark.long
 def test_everything_can_be_done_with_the_keyboard(open_page: Any) -> None:
     page = open_page("#/videos/a.mp4")
     page.locator("video[src]").wait_for()
@@ -206,6 +207,7 @@ def test_same_query_image_can_be_chosen_twice(open_page: Any, monkeypatch: pytes
         page.locator(".videos li").first.wait_for()
 
 
+@pytest.mark.long
 def test_urls_are_stable_and_state_survives_a_reload(
     open_page: Any, run: Path, tmp_path: Path, text_encoder: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -344,6 +346,7 @@ def wait_for_frames(page: Any, video: Any) -> None:
     wait_for(page, partial(video.evaluate, "video => video.videoWidth && video.readyState >= video.HAVE_CURRENT_DATA"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_audio", [False, True])  # with audio, the browser reports no error
 def test_original_that_this_browser_cannot_play_gets_a_preview(has_audio: bool, open_page: Any, tmp_path: Path) -> None:
     path = write_av1(tmp_path / "a.mp4", has_audio=has_audio)
@@ -390,6 +393,7 @@ def test_static_export_transcodes_av1(open_page: Any, tmp_path: Path) -> None:
     wait_for_frames(page, page.locator("video[src='video.mp4']"))
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(("size", "scheme"), [("desktop", "dark"), ("phone", "light")])
 def test_contrast_labels_and_width(size: str, scheme: str, open_page: Any) -> None:
@@ -557,6 +561,7 @@ def talk(dictation: None, tmp_path: Path) -> Path:
     return tmp_path / "out"
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("is_exported", [False, True])
 def test_transcript_and_lanes_follow_the_playhead(is_exported: bool, open_page: Any, talk: Path) -> None:

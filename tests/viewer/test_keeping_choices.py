@@ -144,6 +144,7 @@ def test_reload_keeps_the_zoom(open_page: Any) -> None:
     expect(page.locator(".pointer")).to_have_text("0:01.70")
 
 
+@pytest.mark.long
 def test_url_keeps_the_model(browser: Any, open_page: Any, tmp_path: Path) -> None:
     for feature, rows in [("first", (0, 0, 1)), ("second", (0, 1, 1))]:
         for name, row in zip("abc", rows, strict=True):

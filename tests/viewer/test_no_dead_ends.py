@@ -16,6 +16,7 @@ expect = playwright.expect
 AXES = np.eye(32, dtype=np.float32)
 
 
+@pytest.mark.long
 def test_find_similar_works_throughout_the_extracted_ranges(open_page: Any, tmp_path: Path) -> None:
     rows = AXES[:3].copy()
     rows[2] = np.nan

@@ -158,6 +158,7 @@ def check_one_frame(page: Any) -> int:
     return number
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("rate", "is_exported"), [("10", False), ("30000/1001", True)])
 def test_all_parts_show_the_displayed_frame(rate: str, is_exported: bool, open_page: Any, tmp_path: Path) -> None:
     out = extract_numbered(tmp_path, rate, range(60), with_boxes=True)
@@ -207,6 +208,7 @@ def test_flow_is_that_of_the_frame_unless_a_time_is_hovered(open_page: Any, tmp_
         page.close()
 
 
+@pytest.mark.long
 def test_shared_page_plays_its_time_ranges_at_their_times(open_page: Any, tmp_path: Path) -> None:
     ffmpeg("-f lavfi -i sine=d=10", RAMP, tmp_path / "a.mp4")
     parts = [Video(tmp_path / "a.mp4", start_seconds=start, end_seconds=start + 1) for start in (2, 7)]
@@ -224,6 +226,7 @@ def test_shared_page_plays_its_time_ranges_at_their_times(open_page: Any, tmp_pa
         page.close()
 
 
+@pytest.mark.long
 def test_shared_page_opens_at_its_first_range(open_page: Any, tmp_path: Path) -> None:
     ffmpeg("-f lavfi -i color=red:s=64x48:r=1:d=1300 -pix_fmt yuv420p", tmp_path / "a.mp4")
     list(extract(Video(tmp_path / "a.mp4", 1200, 1210), "quality", output=tmp_path / "out"))
@@ -241,6 +244,7 @@ def test_shared_page_opens_at_its_first_range(open_page: Any, tmp_path: Path) ->
         page.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("change", ["resolution", "rotation of one frame", "rotation of all frames"])
 def test_boxes_follow_the_shape_of_their_frame(change: str, open_page: Any, tmp_path: Path) -> None:
     list(extract(write_changing_video(change, tmp_path), Painted, output=tmp_path / "out", device="cpu"))
@@ -288,6 +292,7 @@ def listen(page: Any) -> tuple[float, float]:
     return heard, seen
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "arguments"),
     [
@@ -308,6 +313,7 @@ def test_audio_is_in_sync_with_the_frames(name: str, arguments: str, open_page: 
             page.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "options"),
     [
@@ -339,6 +345,7 @@ def test_audio_files_play(name: str, options: str, open_page: Any, tmp_path: Pat
             page.close()
 
 
+@pytest.mark.long
 def test_url_keeps_the_time_and_the_state(open_page: Any, tmp_path: Path) -> None:
     ffmpeg("-f lavfi -i color=s=64x48:r=1:d=900 -pix_fmt yuv420p", tmp_path / "a.mp4")
     write_features(tmp_path / "out", tmp_path / "a.mp4", "net", np.eye(4), seconds=900)

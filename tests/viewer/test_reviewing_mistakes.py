@@ -141,6 +141,7 @@ def test_labels_are_ranked_by_their_displayed_rows_in_all_tables(run: Path, tmp_
         assert {item["label"]: item["rank"] for item in items} == {"common": 0, "rare": 1}
 
 
+@pytest.mark.long
 @needs_chromium
 @pytest.mark.slow
 def test_keyboard_leads_through_every_mistake(open_page: Any, run: Path, tmp_path: Path) -> None:
@@ -175,6 +176,7 @@ def test_keyboard_leads_through_every_mistake(open_page: Any, run: Path, tmp_pat
         page.close()
 
 
+@pytest.mark.long
 @needs_chromium
 @pytest.mark.slow
 def test_quick_keys_lead_beyond_the_rendered_cards(open_page: Any, run: Path, tmp_path: Path) -> None:
@@ -264,6 +266,7 @@ def test_label_filter_is_part_of_the_url(open_page: Any, run: Path, tmp_path: Pa
         page.close()
 
 
+@pytest.mark.long
 @needs_chromium
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)

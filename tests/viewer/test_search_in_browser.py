@@ -80,6 +80,7 @@ def test_scores_without_a_range_are_drawn(scores: list[float], open_page: Any, t
         page.close()
 
 
+@pytest.mark.long
 def test_opened_hit_shows_its_best_frame_range_and_curve(open_page: Any) -> None:
     def check(page: Any) -> None:
         playwright.expect(page.locator(".hit-lane")).to_contain_text("Hit 0:01.5–0:02.0")
@@ -151,6 +152,7 @@ def test_near_duplicate_in_a_long_video_is_opened_in_detail(open_page: Any, tmp_
         page.close()
 
 
+@pytest.mark.long
 def test_hit_of_an_image_search(open_page: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "video_features.analysis.search.queries.embed_image_query",

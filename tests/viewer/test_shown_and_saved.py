@@ -47,6 +47,7 @@ HAS_CURVE = """(canvas, share) => {
 }"""
 
 
+@pytest.mark.long
 def test_folded_hits_are_saved_and_stepped_through(open_page: Any, run: Path, tmp_path: Path) -> None:
     def save(format: str) -> Path:
         return download(page, page.get_by_role("button", name=format), tmp_path / f"hits.{format.lower()}")
@@ -221,6 +222,7 @@ def test_partial_list_is_not_exported(open_page: Any) -> None:
     page.get_by_text("The list is not complete yet").wait_for()
 
 
+@pytest.mark.long
 def test_url_keeps_the_filters(open_page: Any) -> None:
     def check(page: Any) -> None:
         expect(page.locator(".videos .name")).to_have_text(["a.mp40:04"])

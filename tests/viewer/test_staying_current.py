@@ -94,6 +94,7 @@ def test_region_and_duplicates_follow_a_run(open_page: Any, tmp_path: Path) -> N
         page.close()
 
 
+@pytest.mark.long
 def test_replaced_video_loses_its_thumbnail_and_lanes(open_page: Any, tmp_path: Path) -> None:
     def replace_video(level: int, num_frames: int) -> None:
         write_video(tmp_path / "new.mp4", [np.full((48, 64, 3), level, np.uint8)] * num_frames).replace(video)
@@ -154,6 +155,7 @@ def test_folder_that_is_empty_at_first_and_unreachable_later(open_page: Any, tmp
         page.close()
 
 
+@pytest.mark.long
 def test_link_of_an_image_search_never_shows_another_image(open_page: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     def choose(page: Any, name: str, content: bytes) -> None:
         page.locator("#by-image:enabled").wait_for()

@@ -150,6 +150,7 @@ def test_each_file_is_downloaded_once(kind: Kind, hub: Hub, tmp_path: Path, capl
     assert outcome.status == "done" and hub.asked() == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("name", ["speech", "timm by repository"])

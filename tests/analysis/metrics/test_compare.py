@@ -170,6 +170,7 @@ def test_inception_score_uses_the_classifier_head() -> None:
     assert "out: no features for 1 video" in found.warnings[0]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_memory_does_not_grow_with_the_set_size() -> None:
     embeddings, peaks = np.random.default_rng(0).standard_normal((3000, 64), np.float32), []

@@ -136,6 +136,7 @@ def test_symmetry_permutation_invariance_and_closed_forms(
     assert metric_values(x, scale * x + shift, "fd", files) == {"fd": pytest.approx(closed, rel=1e-9)}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_intervals_match_the_variation_between_sets(monkeypatch: pytest.MonkeyPatch) -> None:
     """A video's ten embeddings are nearly equal: an interval over embeddings would be a third as wide."""

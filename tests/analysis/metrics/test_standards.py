@@ -45,6 +45,7 @@ def load_embeddings(folder: Path) -> npt.NDArray[np.float64]:
     )
 
 
+@pytest.mark.long
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize(
     ("recipe", "ddof", "row_error", "score_errors"),
@@ -133,6 +134,7 @@ def test_i3d_windows_of_the_rgb_stream_alone(
     assert planned.shapes["i3d"]["rgb"] == features.values["rgb"].shape == (len(ends), 1024)
 
 
+@pytest.mark.long
 def test_i3d_reads_only_the_tensors_of_torchscript(tmp_path: Path, synthetic_checkpoint: CheckpointFactory) -> None:
     write_torchscript(synthetic_weights.state_dict("i3d", "i3d_rgb"), tmp_path / "whole.pt")
 

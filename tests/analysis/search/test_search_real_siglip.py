@@ -69,6 +69,7 @@ def count_correct(paths: Sequence[str]) -> int:
     return sum(Path(path).stem == name for path, name in zip(paths, SENTENCES.values(), strict=True))
 
 
+@pytest.mark.long
 def test_sentences_find_their_video_first_in_all_interfaces(index: Path) -> None:
     in_python = [hit.path for hit in search(index, list(SENTENCES), top=1)]
     some = list(SENTENCES)[::EVERY]

@@ -67,6 +67,7 @@ def timm_transforms() -> dict[str, dict[str, Any]]:
     return dict(configs.values())
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_every_evaluation_transform_of_timm() -> None:
     configs = timm_transforms()

@@ -135,6 +135,7 @@ def list_late_workers():
     return [int(path.name.removeprefix("late_")) for path in Path().glob("late_*")]
 
 
+@pytest.mark.long
 def test_old_and_new_workers_get_equal_shares(extract_growing):
     # Each of the videos 4 to 6 waits until all three are being read, so each has its own worker.
     outcomes = extract_growing(read="4 <= number <= 6 and wait_for('read_[456]_*', 3)")
@@ -161,6 +162,7 @@ def test_video_that_fails_only_in_a_small_share_is_retried(extract_growing, fail
     assert list_failed(extract_growing(read=read, stall_limit_seconds=5)) == []
 
 
+@pytest.mark.long
 def test_frame_beyond_the_smaller_memory_limit_is_retried(extract_growing, installed_families, monkeypatch, caplog):
     monkeypatch.setattr(memory_budget, "machine_memory", lambda: 12 * 100_000)  # a share holds 6,250 pixels
     write_video(Path("v/5.mp4"), np.full((1, 128, 128, 3), 99, np.uint8))
@@ -212,6 +214,7 @@ def resnet(synthetic_checkpoint):
     return ["resnet", "--model", "resnet18", "--weights", weights, "--resize", 64, "--crop-size", 64]
 
 
+@pytest.mark.long
 @needs_stub
 def test_run_that_grows_saves_the_values_of_the_cpu(resnet):
     process = start_on_stub(*resnet, computes=1)
@@ -224,6 +227,7 @@ def test_run_that_grows_saves_the_values_of_the_cpu(resnet):
         np.testing.assert_allclose(actual, expected, rtol=0, atol=1e-4 * np.abs(expected).max())
 
 
+@pytest.mark.long
 @needs_stub
 def test_late_video_that_needs_most_of_the_card(synthetic_checkpoint):
     write_video(Path("v/0.mp4"), np.zeros((2, 64, 64, 3), np.uint8))
@@ -233,6 +237,7 @@ def test_late_video_that_needs_most_of_the_card(synthetic_checkpoint):
     assert process.returncode == 0 and "7.mp4: failed with 3 workers" in output and "8 done" in output, output
 
 
+@pytest.mark.long
 @needs_stub
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("signal_number", [signal.SIGINT, getattr(signal, "SIGKILL", None)], ids=["ctrl-c", "kill"])

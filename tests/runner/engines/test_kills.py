@@ -18,6 +18,7 @@ from video_features.models import registry
 __all__ = ["s3"]  # a fixture
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("format", "place", "count", "kills"),

@@ -111,6 +111,7 @@ def test_program_starts_its_processes_before_a_run() -> None:
     """)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_workers_get_the_current_environment_and_folder() -> None:
     run_program("""

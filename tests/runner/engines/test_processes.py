@@ -62,6 +62,7 @@ def by_name(outcomes: list[Outcome]) -> dict[str, Outcome]:
     return {Path(outcome.location).stem: outcome for outcome in outcomes}
 
 
+@pytest.mark.long
 def test_process_warnings_are_logged_once(
     videos: dict[str, Path], families: None, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -105,6 +106,7 @@ def test_features_are_the_same_from_a_process_with_and_without_files(
     assert np.array_equal(np.load(saved.files[0]), expected.values["trouble"]) and not in_memory.files
 
 
+@pytest.mark.long
 def test_large_embeddings_are_returned_from_a_process(videos: dict[str, Path], tmp_path: Path) -> None:
     """Large arrays are loaded lazily from the output files, so the process only sends a loader."""
     model = {"model": "tf_efficientnet_lite0", "pool": "tokens", "layer": 3, "runtime": "torch"}
@@ -119,6 +121,7 @@ def test_large_embeddings_are_returned_from_a_process(videos: dict[str, Path], t
         np.testing.assert_allclose(outcome.features.values["timm"], features.values["timm"], atol=1e-4)
 
 
+@pytest.mark.long
 def test_time_limit_fails_only_the_slow_video(videos: dict[str, Path], families: None) -> None:
     late, following = extract([videos["hangs"], videos["a"]], "trouble", device="cpu", time_limit_seconds=10)
     assert (late.status, late.reason) == ("failed", f"{videos['hangs']}: not done within time_limit_seconds=10")
@@ -162,6 +165,7 @@ def leftovers(out: Path) -> list[Path]:
     return [*out.rglob("*.tmp"), *(out / ".video_features" / "claims").glob("*")]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows lacks these signals")
 @pytest.mark.parametrize(
     ("sent", "how"),
@@ -188,6 +192,7 @@ def test_signal_reports_remaining_videos_and_leaves_no_files(
     assert [outcome.status for outcome in again] == ["done", "done"]
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="finds the reader process in /proc")
 def test_killed_worker_is_replaced_and_its_video_retried(
     environment: dict[str, str], videos: dict[str, Path], tmp_path: Path
@@ -209,6 +214,7 @@ def test_killed_worker_is_replaced_and_its_video_retried(
     assert [line["status"] for line in events[1:3]] == ["done", "done"] and not leftovers(out)
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="checks in /proc that the reader is gone")
 def test_killed_command_leaves_no_worker_and_its_claim_is_taken_over(
     environment: dict[str, str], families: None, videos: dict[str, Path], tmp_path: Path
@@ -240,6 +246,7 @@ def test_two_commands_on_one_folder_share_the_videos(environment: dict[str, str]
     assert sorted(red for _, red, _ in lines) == sorted(str(50 + k) for k in range(20)), "each video must be read once"
 
 
+@pytest.mark.long
 def test_two_commands_embed_moved_and_identical_videos_once(environment: dict[str, str], tmp_path: Path) -> None:
     def run_both(*options: str) -> list[int]:
         """Return the red level, which identifies the content, of each frame that the model saw."""

@@ -168,6 +168,7 @@ def check(outcomes: list[Outcome], expected: dict[str, Any]) -> None:
         np.testing.assert_array_equal(outcome.features.end_seconds, other.end_seconds)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_model_file_and_module_are_sent_to_the_workers(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     file = tmp_path / "tiny.py"
@@ -180,6 +181,7 @@ def test_model_file_and_module_are_sent_to_the_workers(videos: list[Path], clust
     np.testing.assert_array_equal([outcome.features.embeddings for outcome in outcomes], [[range(8)] * 2] * 2)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(ci=1)
 @pytest.mark.parametrize("isolate", [False, True])
@@ -190,6 +192,7 @@ def test_run_continues_in_pytorch_if_converting_kills_a_worker(isolate, cluster,
     assert caplog.text.count("continuing in PyTorch") == 1
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.sample(quick=0, ci=1)
 @pytest.mark.parametrize("seed", range(16))
@@ -221,6 +224,7 @@ def test_video_model_gets_its_columns_and_resumes(videos: list[Path], cluster: C
         assert sorted(outcome.features["change"].tolist() for outcome in outcomes) == [[[0]], [[0, 0]]]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_streamed_list_survives_the_replacement_of_a_node(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, s3: str
@@ -271,6 +275,7 @@ def test_crashing_video_and_name_clash_fail_individually(videos: list[Path], clu
     assert sorted(first_statuses) == ["done", "skipped"] and not list(tmp_path.rglob("*.tmp"))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_two_models_of_one_feature(cluster: Cluster, tmp_path: Path) -> None:
     frames = [np.full((16, 16, 3), (200, 120, 40), np.uint8)] * 5
@@ -281,6 +286,7 @@ def test_two_models_of_one_feature(cluster: Cluster, tmp_path: Path) -> None:
     assert means == {"red_1": 200, "Org/blue-1.5": 40}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_with_isolate_a_crash_does_not_kill_the_actor(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     white = [np.full((16, 16, 3), 255, np.uint8)] * 5
@@ -343,6 +349,7 @@ def test_workers_that_cannot_start_stop_the_run(videos: list[Path], cluster: Clu
         list(job.outcomes())
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_workers_that_crash_while_starting_stop_the_run(videos: list[Path], cluster: Cluster, tmp_path: Path) -> None:
     weights = tmp_path / "weights.pth"
@@ -352,6 +359,7 @@ def test_workers_that_crash_while_starting_stop_the_run(videos: list[Path], clus
     assert len(list(tmp_path.glob("loaded_*"))) == 3
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_sick_worker_is_retired_and_fails_no_video(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
@@ -363,6 +371,7 @@ def test_sick_worker_is_retired_and_fails_no_video(
     assert "Unable to allocate" in warning and socket.gethostname() in warning
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_worker_warnings_are_logged_once(
     videos: list[Path], cluster: Cluster, tmp_path: Path, caplog: pytest.LogCaptureFixture
@@ -375,6 +384,7 @@ def test_worker_warnings_are_logged_once(
     assert caplog.messages.count("these weights are 100 % mine, loaded together") == 1
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_through_ray_client(
     videos: list[Path], expected: dict[str, Any], cluster: Cluster, client_address: str, tmp_path: Path
@@ -384,6 +394,7 @@ def test_through_ray_client(
     check(outcomes, dict(list(expected.items())[:12]))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_command_starts_a_local_cluster(videos: list[Path], environment: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "list.txt").write_text("".join(f"{path}\n" for path in videos[:5]) + f"{tmp_path}/missing.mp4\n")
@@ -415,6 +426,7 @@ def documented(environment: dict[str, str], tmp_path: Path) -> Iterator[dict[str
             head.wait()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_documented_cluster_requires_its_token(videos: list[Path], documented: dict[str, str], tmp_path: Path) -> None:
     def run_command(video: Path, *options: str, **changed: str) -> tuple[int, str]:
@@ -441,6 +453,7 @@ def test_a_cluster_that_does_not_answer_is_not_replaced_silently(caplog: pytest.
     assert "Failed to connect to Ray cluster at 127.0.0.1:1; starting one on this machine" in caplog.text
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_a_failed_video_does_not_fail_the_kuberay_job(tmp_path: Path) -> None:
     """KubeRay pastes the entry point into a shell command, and `ray job submit` rejoins it for another shell."""
@@ -473,6 +486,7 @@ def test_a_failed_video_does_not_fail_the_kuberay_job(tmp_path: Path) -> None:
     assert results == [0, 0, 1, 1], "failed videos must not fail the job, but an error must"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_an_interrupted_command_leaves_nothing_half_written(
     videos: list[Path],
@@ -565,6 +579,7 @@ def test_worker_resources_and_slots(
     assert count_worker_slots(*reserved, nodes) == slots
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.downloads
 def test_speech_saves_its_words(cluster: Cluster, tmp_path: Path) -> None:
@@ -577,6 +592,7 @@ def test_speech_saves_its_words(cluster: Cluster, tmp_path: Path) -> None:
     assert split_words(" ".join(load_features(out).texts)) == recording.words
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_folder_follows_its_videos(cluster: Cluster, s3: str, tmp_path: Path) -> None:
     def update() -> list[tuple[str, str]]:

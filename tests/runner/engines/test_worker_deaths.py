@@ -57,16 +57,19 @@ def extract_two_videos(trouble="pass", **settings):
         return [outcome.status for outcome in extract_all(["0.avi", "1.avi"], "once.py", isolate=True, **settings)]
 
 
+@pytest.mark.long
 def test_worker_that_dies_before_a_dispatch_loses_none_of_its_videos(tmp_path, monkeypatch):
     outcomes = check_run_with_deaths([Death("dispatching")], ProcessExecutor, tmp_path, monkeypatch, devices="cpu")
     assert [Path(outcome.location).stem for outcome in outcomes] == list("01234567")
 
 
+@pytest.mark.long
 def test_death_of_an_idle_worker_is_not_blamed_on_a_video(tmp_path, monkeypatch, caplog):
     check_run_with_deaths([Death("idle")], ProcessExecutor, tmp_path, monkeypatch, devices="cpu")
     assert caplog.messages == []
 
 
+@pytest.mark.long
 @pytest.mark.sample(quick=0, ci=[str(seed) for seed in range(9)])
 @pytest.mark.parametrize("seed", range(63))
 def test_each_video_gets_one_outcome_whenever_a_process_dies(seed, tmp_path, monkeypatch):
@@ -79,12 +82,14 @@ def test_each_video_gets_one_outcome_whenever_a_process_dies(seed, tmp_path, mon
     check_run_with_deaths(draw_deaths(seed), ProcessExecutor, tmp_path, monkeypatch, **settings)
 
 
+@pytest.mark.long
 @pytest.mark.sample(quick=0, ci=2)
 @pytest.mark.parametrize("seed", range(9))
 def test_each_video_gets_one_outcome_with_three_workers(seed, tmp_path, monkeypatch):
     check_run_with_deaths(draw_deaths(seed), ProcessExecutor, tmp_path, monkeypatch, devices="cpu", workers=3)
 
 
+@pytest.mark.long
 def test_fork_server_that_dies_during_a_request_is_restarted(monkeypatch):
     from video_features.runner.engines import private_forkserver  # not available on every system
 
@@ -118,6 +123,7 @@ def test_death_is_noticed_while_a_child_of_the_worker_lives(start_child):
         kill_and_wait(int(Path("child").read_text()))
 
 
+@pytest.mark.long
 def test_hanging_worker_is_killed_after_the_death_of_its_fork_server():
     trouble = "os.kill(os.getppid(), 9); ctypes.PyDLL(None).sleep(600)"  # holds the GIL
     assert extract_two_videos(trouble, stall_limit_seconds=8) == ["failed", "done"]

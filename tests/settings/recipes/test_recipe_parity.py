@@ -140,6 +140,7 @@ def test_thumos14_i3d_flow(
     assert errors(flow, f"thumos14-i3d/{name}/flow").max() < 1e-4
 
 
+@pytest.mark.long
 def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "bikes"
     small = "vit_small_patch16_224"
@@ -151,6 +152,7 @@ def test_thumos14_videomae(run_recipe: Callable[..., Path], synthetic_checkpoint
     assert errors(features[::-1], f"openTAD-videomae/{name}/videomae_v2").min() > 1e-3
 
 
+@pytest.mark.long
 def test_ucfcrime_ten_crops(run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory) -> None:
     name = "carphone_pristine"
     weights = synthetic_checkpoint("caffe2", "i3d_baseline")
@@ -164,6 +166,7 @@ def test_ucfcrime_ten_crops(run_recipe: Callable[..., Path], synthetic_checkpoin
     assert apart.diagonal().max() < 1e-4 < apart[~np.eye(10, dtype=bool)].min()
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("light_i3d")
 def test_xdviolence(
     run_recipe: Callable[..., Path], synthetic_checkpoint: CheckpointFactory, vggish_weights: Path
@@ -190,6 +193,7 @@ def slowfast_weights(synthetic_checkpoint: CheckpointFactory) -> Path:
 ROUNDED = 1e-3  # more than float16 rounds by
 
 
+@pytest.mark.long
 def test_qvhighlights_slowfast(run_recipe: Callable[..., Path], slowfast_weights: Path) -> None:
     """The last clip is shorter than a second."""
     name = "bikes"

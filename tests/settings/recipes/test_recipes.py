@@ -106,6 +106,7 @@ def test_only_missing_files_are_written_again(recipe: Path, video: Path, tmp_pat
     assert (folder / "a.pkl").exists() and (folder / "a.npy").stat().st_mtime_ns == kept
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_damaged_or_stale_files_are_rewritten(recipe: Path, video: Path, tmp_path: Path) -> None:
     path = tmp_path / "out" / "mine" / "a.npy"
@@ -130,6 +131,7 @@ def test_damaged_or_stale_files_are_rewritten(recipe: Path, video: Path, tmp_pat
     assert shape_and_type() == ("skipped", (3, 5, 1280), np.float64)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_files_are_removed_when_the_features_no_longer_fit(recipe: Path, video: Path, tmp_path: Path) -> None:
     recipe.write_text(RECIPE.replace("rows: 4", "rows: 3"))
@@ -161,6 +163,7 @@ def test_runs_that_share_a_folder_write_each_file_once(
     assert caplog.text.count("Wrote ") == caplog.text.count("Wrote 9 files of mine") == 1
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_files_come_from_the_model_of_the_run(
     tmp_path: Path, video: Path, synthetic_checkpoint: Callable[..., Path]
@@ -175,6 +178,7 @@ def test_files_come_from_the_model_of_the_run(
         assert np.array_equal(np.load(tmp_path / "out" / "mine" / "a.npy"), outcome.features.values["resnet"])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_skipped_files_are_reported(
     recipe: Path, video: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
