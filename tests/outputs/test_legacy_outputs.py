@@ -66,8 +66,9 @@ def test_other_settings_are_refused(folder: Path, tmp_path: Path) -> None:
 def test_legacy_runs_are_counted_and_failures_are_retried(folder: Path, tmp_path: Path) -> None:
     states = {state.feature: state for state in status(folder / "saved")}
     assert {feature: state.videos for feature, state in states.items()} == {"resnet": 0, "raft": 0, "trouble": 2}
-    # The videos of the recorded run no longer exist; one has outputs, and the other never existed.
-    assert (states["trouble"].done, states["trouble"].failed.total(), states["trouble"].model) == (1, 1, "")
+    # The videos of the recorded run no longer exist; one has outputs from before 0.15.0, and the other never existed.
+    trouble = states["trouble"]
+    assert (trouble.done, trouble.conflicting.total(), trouble.failed.total(), trouble.model) == (0, 1, 1, "")
     assert states["resnet"].model == "resnet18"
     _, feature, settings = next(legacy_outputs.calls(tmp_path))
     again = extract([], feature, output_path=folder / "saved", retry_failed=True, **settings, **SETTINGS)

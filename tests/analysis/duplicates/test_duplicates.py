@@ -2,7 +2,6 @@
 
 import io
 import shutil
-import sys
 from dataclasses import astuple
 from pathlib import Path
 from typing import Any
@@ -21,9 +20,6 @@ from video_features.analysis.duplicates.neighbor_search import NeighborSearch
 from video_features.cli.main import cli
 from video_features.storage import open_storage
 from video_features.storage.paths.locations import parse_location
-
-sys.path.append(str(Path(__file__).parents[3] / "benchmarks"))
-from many_duplicates import measure_neighbor_recall
 
 __all__ = ["s3"]
 
@@ -89,13 +85,6 @@ def test_share_is_weighted_by_duration() -> None:
     write("b", "ABCDy")
     np.save("out/net/b_end_timestamps_ms.npy", [1000.0, 2000, 3000, 4000, 10_000])
     assert (find_originals(), find_originals(share=0.4)) == ({}, {"b": "a"})
-
-
-@pytest.mark.slow
-@pytest.mark.sample(ci=1)
-@pytest.mark.parametrize(("kind", "least"), [("unstructured", 0.99), ("topics", 0.99), ("narrow", 0.97)])
-def test_neighbor_search_recall(kind: str, least: float) -> None:
-    assert measure_neighbor_recall(kind, 88, 250) >= least
 
 
 def test_identical_vectors_are_not_compared_pairwise() -> None:

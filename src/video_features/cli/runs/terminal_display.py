@@ -18,7 +18,6 @@ STEP_MODULES = (
     "extraction.probing.device_check",
     "outputs.datasets.packer",
     "runner.engines.process_executor",
-    "runner.corrections.recomputed_outputs",
     "runner.video_processor",
     "runtimes.openvino",
     "runtimes.openvino_cache",
