@@ -210,15 +210,13 @@ $(READY): pyproject.toml constraints.txt | $(BIN)/python
 	touch $(DEMO) $@
 
 # Real trainers, and the libraries of examples/. rapidocr's own package of OpenCV would replace the package that has TV-L1.
-# OpenTimelineIO is compiled. Without the first option, its pybind11 builds for whichever Python it finds on the PATH.
-# Optimizing it would take minutes.
-$(LIBRARIES): OTIO_OPTIONS := -DPYBIND11_FINDPYTHON=ON -DCMAKE_CXX_FLAGS_RELEASE=-O0 -DCMAKE_INTERPROCEDURAL_OPTIMIZATION=OFF
+# OpenTimelineIO is compiled. Without the option, its pybind11 builds for whichever Python it finds on the PATH.
 $(LIBRARIES): HAS_OCR := python_version < "3.15"
 $(LIBRARIES): $(READY)
 	$(INSTALL) accelerate lightning peft sentence-transformers 'dask[dataframe]' 'psycopg[binary]'
 	$(INSTALL) colorlog omegaconf shapely 'onnxruntime; $(HAS_OCR)' 'pyclipper; $(HAS_OCR)'
 	$(INSTALL) --no-deps 'rapidocr; $(HAS_OCR)'
-	CMAKE_ARGS='$(OTIO_OPTIONS)' $(INSTALL) opentimelineio otio-cmx3600-adapter otio-fcp-adapter
+	CMAKE_ARGS=-DPYBIND11_FINDPYTHON=ON $(INSTALL) opentimelineio otio-cmx3600-adapter otio-fcp-adapter
 	touch $@
 
 # The python3 of Apple's developer tools is 3.9.
