@@ -316,9 +316,9 @@ def test_large_crops_of_small_frames(extract: Any, resnet: list[Any], machine: d
 ORIGINAL_MODELS = {
     "clip": ({}, "fp16", "fp16"),
     "i3d": ({"stack_size": 10, "flow_type": "pwc"}, "fp32", "tf32"),
-    "pwc": ({}, "fp32", "tf32"),
+    "pwc": ({"batch_size": 1}, "fp32", "tf32"),  # a graph is captured only if a shape repeats
     "r21d": ({"stack_size": 4}, "fp32", "tf32"),
-    "raft": ({"num_flow_updates": 1}, "fp32", "tf32"),
+    "raft": ({"num_flow_updates": 1, "batch_size": 1}, "fp32", "tf32"),
     "resnet": ({}, "fp16", "fp16"),
     "s3d": ({"stack_size": 13}, "fp16", "fp16"),
     "timm": ({"model": "tf_efficientnet_lite0"}, "fp16", "fp16"),
@@ -388,7 +388,8 @@ def check_precisions(checkpoints: dict[str, str], audio: str) -> None:
             assert "fast" in mode or get_own_counters().captures == captures
             for stream in get_core(extractor).all_streams():
                 assert (get_runner(extractor, stream).runtime.graphs is not None) == ("fast" in mode), feature
-    assert get_own_counters().captures and not get_own_counters().illegal
+    assert not get_own_counters().illegal
+    assert get_own_counters().captures
 
 
 def extract_with_lite0(num_frames: int, **settings: Any) -> Any:
