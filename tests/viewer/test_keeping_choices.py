@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from support.chromium import (
+    TIMEOUT_SECONDS,
     browser,
     download,
     needs_chromium,
@@ -86,11 +87,13 @@ def test_kept_segments_belong_to_their_folder(browser: Any, tmp_path: Path, monk
                 assert [(Path(row.path).stem, row.end_seconds) for row in read_segment_table(saved)] == [(name, 1)]
 
 
-def test_kept_segment_of_a_removed_video_blocks_no_save(open_page: Any, tmp_path: Path) -> None:
+def test_kept_segment_of_a_removed_video_blocks_no_save(browser: Any, tmp_path: Path) -> None:
     for name in "ab":
         write_features(tmp_path, tmp_path / f"{name}.mp4", "net", AXES[:4])
-    with serving(tmp_path) as served:
-        page = open_page(served)
+    # `open_page` allows no failed request, and the map's request may be under way when the files are removed.
+    with serving(tmp_path) as served, browser.new_page() as page:
+        page.set_default_timeout(TIMEOUT_SECONDS * 1000)
+        page.goto(served)
         for name in "ab":
             keep_segment(page, f"{served}#/videos/{name}.mp4")
             page.get_by_role("link", name="video_features").click()
@@ -100,7 +103,6 @@ def test_kept_segment_of_a_removed_video_blocks_no_save(open_page: Any, tmp_path
         (row,) = read_segment_table(download(page, page.get_by_role("button", name="CSV"), tmp_path / "parts.csv"))
         assert Path(row.path).name == "b.mp4"
         expect(page.locator("#message")).to_have_text("Left out 1 segment: Video a.mp4 is not in this run.")
-        page.close()
 
 
 def test_double_click_acts_once(open_page: Any, address: str, tmp_path: Path) -> None:
