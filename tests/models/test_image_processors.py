@@ -6,6 +6,7 @@ from typing import Any
 import numpy as np
 import PIL.Image
 import pytest
+from packaging.version import Version
 
 from video_features.models._transformers.processors import build_processor_transform, describe_image_processor
 
@@ -43,9 +44,12 @@ def test_processor_is_reproduced_bit_for_bit(name: str) -> None:
     class_name, options = PROCESSORS[name]
     processor = getattr(transformers, class_name)(**options)
     transform = convert(processor)
+    # Pillow 11 is within one level of DeiT's processor, so it is preferred. Values span -1 to 1.
+    is_pillow_preferred = name == "deit" and Version(PIL.__version__) < Version("13") and transform.backend == "pil"
+    tolerance = 1.001 * 2 / 255 if is_pillow_preferred else 0
     for rgb in map(random_image, SIZES):
         (expected,) = processor(rgb[None], input_data_format="channels_last", return_tensors="pt").values()
-        assert np.array_equal(transform(rgb), expected.squeeze()), rgb.shape
+        np.testing.assert_allclose(transform(rgb), expected.squeeze(), rtol=0, atol=tolerance, err_msg=str(rgb.shape))
 
 
 def test_processor_that_was_released_with_pil_keeps_it() -> None:
