@@ -81,7 +81,7 @@ test-skipped: $(READY)
 test-slow: $(READY)
 	$(PYTEST) -m "$(SLOW)" $(TESTS)
 
-# What fits in an hour of `.ci/run` on two slow cores.
+# `.ci/run` has a time limit, which the long tests exceed on two slow cores.
 smoke-slow: $(READY)
 	$(PYTEST) -m "$(SLOW) and not long" $(TESTS)
 

@@ -251,7 +251,7 @@ def _get_preprocessing_cells(extractor: ExtractorCore) -> tuple[Cells, ...]:
 
 
 def _render_compact_table(columns: list[str], rows: list[list[str]]) -> Iterator[str]:
-    """Yield a table. A column that has one value in three or more rows is stated once, below the table."""
+    """Yield a table. A column that has one value in three or more rows is listed once, below the table."""
     cells = dict(zip(columns, zip(*rows, strict=True), strict=True))
     shared = {column: values[0] for column, values in cells.items() if len(values) > 2 and len(set(values)) == 1}
     varying = {column: values for column, values in cells.items() if column not in shared}

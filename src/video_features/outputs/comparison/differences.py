@@ -163,7 +163,7 @@ def get_identifying_values(provenance: Provenance) -> dict[str, Any]:
 def get_kind(provenance: Provenance, allowed: Container[Effect] = ()) -> str:
     """Return a key for grouping: it is equal if the settings and weights differ only by the `allowed` effects.
 
-    It looks at no video, so two keys may still stand for one kind of value. Only `Comparer` can tell.
+    It looks at no video, so two keys may still stand for one kind of value. `Comparer` detects such cases.
     """
     kept = {}
     for name, value in get_identifying_values(provenance).items():
