@@ -196,9 +196,11 @@ class RunGroup:
         Returns None if the video is already in `seen`, or if it has no outputs and is no longer a valid input.
         """
         saved_video = _find_saved_video(video, run, index)
+        if saved_video is not None and _is_replaced_in_copy(saved_video) and self._is_continued_in_copy(video, run):
+            return None  # the later run's input counts instead
         moved = run.relocate(video)
         # Only the outputs distinguish a moved video from another of the same name.
-        if moved is not video and (saved_video is None or saved_video.path == moved.path):
+        if moved is not video and (saved_video is None or _has_place(saved_video, moved.path)):
             self._logged_as.setdefault(moved, {})[video] = None
             video = moved
             saved_video = saved_video or _find_saved_video(video, run.relocated, index)
@@ -209,8 +211,6 @@ class RunGroup:
             return ExpectedVideo(video, run, None, [])
         if (saved_video, video.id) in seen:
             return None
-        if any(source.replaced_copy for source in saved_video.sources) and self._is_continued_in_copy(video, run):
-            return None  # the later run's input counts instead
         seen.add((saved_video, video.id))
         outputs = self._list_model_outputs(saved_video)
         if video.id is not None:
@@ -327,6 +327,15 @@ def _find_saved_video(video: Video, run: RunMetadata, index: VideoIndex) -> Save
         address = local_address(to_local_path(video.path), run.folders)
         saved_video = index.get_by_path(address, video.segment, video.id)
     return saved_video or _find_in_copy(address, video, index)
+
+
+def _is_replaced_in_copy(video: SavedVideo) -> bool:
+    return any(source.replaced_copy for source in video.sources)
+
+
+def _has_place(video: SavedVideo, path: str) -> bool:
+    """Return whether `path` holds the video, or the file that has replaced it."""
+    return video.path == path or any(source.replaced_copy == path for source in video.sources)
 
 
 def _find_in_copy(address: str, video: Video, index: VideoIndex) -> SavedVideo | None:
