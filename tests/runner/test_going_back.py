@@ -21,6 +21,7 @@ from support.stress.changing_settings import RECIPE
 from support.warning_lists import assert_warnings, get_warnings
 from video_features import OutputError, convert, extract, iter_features, load_features, open_index, status
 from video_features.analysis.saved_model import restore_model_settings
+from video_features.outputs.datasets.dataset_sink import DatasetSink
 from video_features.outputs.file_sink import FileSink
 from video_features.outputs.readers.videos.expected_videos import list_run_groups
 from video_features.outputs.run_log import RunLog
@@ -105,6 +106,23 @@ def check_failed_overwrite_is_undone(output, format, caplog):
 def test_old_command_undoes_a_failed_overwrite(format, caplog):
     check_failed_overwrite_is_undone("out", format, caplog)
     assert not Path("out/.replaced").exists()
+
+
+@pytest.mark.parametrize("is_saved", [False, True])
+@pytest.mark.parametrize("format", ["numpy", "parquet"])
+def test_interrupted_overwrite_names_the_way_back_only_if_nothing_is_saved(format, is_saved, caplog):
+    run(fps=2, format=format)
+    sink_class = FileSink if format == "numpy" else DatasetSink
+    write = sink_class.write
+
+    def interrupt(sink, *arguments):
+        if is_saved:
+            write(sink, *arguments)
+        raise KeyboardInterrupt
+
+    with patch.object(sink_class, "write", interrupt), pytest.raises(KeyboardInterrupt):
+        run(fps=4, format=format, overwrite=True)
+    assert ("this run has saved nothing" in caplog.text) is not is_saved
 
 
 @pytest.mark.long
@@ -300,6 +318,19 @@ def test_failed_video_is_retried_after_a_move(move):
     Path("v/c.mp4").write_bytes(content)
     assert run(fps=2, retry_failed=True) == {"c": "done"}
     assert run(fps=2, retry_failed=True) == {}
+
+
+@pytest.mark.parametrize("how", [shutil.move, shutil.copytree])
+def test_video_that_was_damaged_after_its_extraction_still_fails_after_a_move(how, move):
+    run(fps=2)
+    Path("v/c.mp4").write_bytes(b"damaged")
+    assert run(fps=2, overwrite=True)["c"] == "failed"
+    (before,) = status("out")
+    move(how)
+    (after,) = status("out")
+    assert (after.done, after.left, after.failed, after.conflicting) == (2, 0, before.failed, before.conflicting)
+    (unfinished,) = iter_unfinished(open_index("out"), list_run_groups(RunLog(Path("out"))))
+    assert unfinished.video.path == str(Path("v/c.mp4").resolve())
 
 
 def test_prune_removes_an_old_output_after_a_move(move):

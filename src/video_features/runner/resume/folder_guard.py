@@ -111,6 +111,9 @@ class FolderGuard:
         self._has_entered = False
         self._replaced_markers: dict[KindMarker, bytes | None] = {}
         self._own_folders = set[tuple[str, str]]()  # the dated folder and the model's folder of what was set aside
+        self._names_left_in_place: dict[
+            str, set[str]
+        ] = {}  # by the model's folder, once outputs were set aside from it
 
     def check(self) -> None:
         """Raise OutputError if the run would mix two kinds of value. Nothing is written but the `VerdictLog`."""
@@ -278,6 +281,7 @@ class FolderGuard:
         if isinstance(sink, DatasetSink):
             sink.get_dataset(model.provenance).refresh()
         self._own_folders.add((folder, marker.model_folder))
+        self._names_left_in_place[marker.model_folder] = {output.name for output in model.listed} - names
         vars(self).pop("_replaced", None)
         count = pluralize(len(outputs) + len(leftovers), "old output")
         log.info(
@@ -445,9 +449,20 @@ class FolderGuard:
 
     def report_way_back(self) -> None:
         """Say how to undo a run that has set outputs aside, and has ended without saving any."""
-        if self._own_folders and not self._has_saved and not self._has_taken_back:
-            hint = "to restore the folder, run the previous command again"
-            log.warning(Message("this run has saved nothing, and the old outputs are only set aside", hints=[hint]))
+        if not self._own_folders or self._has_saved or self._has_taken_back:
+            return
+        with log_and_ignore((OutputError, OSError), log, "Cannot check whether the run has saved an output"):
+            if not self._has_unreported_output():
+                hint = "to restore the folder, run the previous command again"
+                log.warning(Message("this run has saved nothing, and the old outputs are only set aside", hints=[hint]))
+
+    def _has_unreported_output(self) -> bool:
+        """Return whether an output was saved just before an interrupt, which has kept it from being reported."""
+        for folder, old_names in self._names_left_in_place.items():
+            outputs = list_subfolder_outputs(self._storage.root, folder, with_unfinished=True)
+            if any(has_values(output) and output.name not in old_names for output in outputs):
+                return True
+        return False
 
     def report_kept(self, *, is_alone: bool) -> None:
         """Name the folders in which old outputs remain. Other jobs may still supersede them, unless `is_alone`."""
