@@ -85,7 +85,7 @@ def run_pwc(weights: Path, video: str) -> Iterator[Tensor]:
     from video_features.models.pwc.modeling_pwc import PwcNet
     from video_features.models.pwc.rescaling import rescale_to_frame
 
-    model = load_weights(PwcNet(align_corners=True), weights)
+    model = load_weights(PwcNet(), weights)
     for first, second in read_clips(video, 2, 1):
         flow, _ = model((model.encode(first[None]), model.encode(second[None])))
         yield torch.from_numpy(rescale_to_frame(flow.numpy(), first.shape))

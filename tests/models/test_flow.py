@@ -182,7 +182,7 @@ def test_pwc_cost_volume_is_in_row_major_order() -> None:
 
 @pytest.fixture
 def light_pwc(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(modeling_pwc, "load", lambda path, align_corners: LightFlow())
+    monkeypatch.setattr(modeling_pwc, "load", lambda path: LightFlow())
 
 
 def count_calls(extractor: Extractor) -> dict[str, int]:

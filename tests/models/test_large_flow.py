@@ -138,7 +138,7 @@ def test_tiles_take_over_if_memory_runs_out(small_raft: Any, monkeypatch: pytest
 
 @pytest.fixture
 def pwc(monkeypatch: pytest.MonkeyPatch, synthetic_checkpoint: CheckpointFactory) -> dict[str, Any]:
-    monkeypatch.setattr(modeling_pwc, "load", lambda path, align_corners: LightFlow())
+    monkeypatch.setattr(modeling_pwc, "load", lambda path: LightFlow())
     return {"weights": synthetic_checkpoint("pwc", "pwc"), "device": "cpu"}
 
 

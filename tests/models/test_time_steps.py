@@ -60,7 +60,7 @@ def test_i3d_computes_flow_between_the_spread_frames(
         return torch.nn.functional.adaptive_avg_pool3d(clips, (10, 8, 8)).flatten(1)[:, :1024]
 
     monkeypatch.setattr("video_features.models.i3d.modeling_i3d.InceptionI3d.forward", shrink_each_frame)
-    monkeypatch.setattr("video_features.models.pwc.modeling_pwc.load", lambda path, align_corners: LightFlow())
+    monkeypatch.setattr("video_features.models.pwc.modeling_pwc.load", lambda path: LightFlow())
     weights = {key: synthetic_checkpoint("i3d", f"i3d_{key}") for key in ("rgb", "flow")}
     weights["pwc"] = synthetic_checkpoint("pwc", "pwc")
     settings: dict[str, Any] = {"weights": weights, "flow_type": "pwc", "stack_size": 10, "device": "cpu"}

@@ -86,7 +86,7 @@ def test_ten_crops_of_i3d_share_one_decoding_and_one_flow(
     pwc = synthetic_checkpoint("pwc", "pwc")
     weights = {"rgb": pwc, "flow": pwc, "pwc": pwc}
     monkeypatch.setattr(i3d.I3D, "build_model", lambda self, path, channels=3: WithHead(Means(1024), head=None))
-    monkeypatch.setattr("video_features.models.pwc.modeling_pwc.load", lambda path, align_corners: FrameDifference())
+    monkeypatch.setattr("video_features.models.pwc.modeling_pwc.load", lambda path: FrameDifference())
     video = write_video(tmp_path / "a.mp4", [np.roll(random_image(256, 300), 4 * k, axis=1) for k in range(11)])
     num_inputs: dict[int, Counter[str]] = {}
     for crops in (1, 10):

@@ -80,4 +80,4 @@ class PwcNet(FlowModel):
     def build_model(self, checkpoint: Path) -> nn.Module:
         from .modeling_pwc import load
 
-        return load(checkpoint, align_corners=True)
+        return load(checkpoint)

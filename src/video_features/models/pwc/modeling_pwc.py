@@ -4,7 +4,6 @@ Sun et al.: PWC-Net: CNNs for Optical Flow Using Pyramid, Warping, and Cost Volu
 https://arxiv.org/abs/1709.02371. The model follows https://github.com/sniklaus/pytorch-pwc, without its CUDA kernels.
 """
 
-from functools import partial
 from pathlib import Path
 
 import torch
@@ -25,16 +24,16 @@ Pyramid = tuple[Tensor, ...]
 
 
 class PwcNet(nn.Module):
-    """PWC-Net with the published parameter names. See `warp` for `align_corners`."""
+    """PWC-Net with the published parameter names."""
 
-    def __init__(self, *, align_corners: bool) -> None:
+    def __init__(self) -> None:
         super().__init__()
         self.moduleExtractor = FeaturePyramid()
-        self.moduleTwo = Decoder(2, align_corners)
-        self.moduleThr = Decoder(3, align_corners)
-        self.moduleFou = Decoder(4, align_corners)
-        self.moduleFiv = Decoder(5, align_corners)
-        self.moduleSix = Decoder(6, align_corners)
+        self.moduleTwo = Decoder(2)
+        self.moduleThr = Decoder(3)
+        self.moduleFou = Decoder(4)
+        self.moduleFiv = Decoder(5)
+        self.moduleSix = Decoder(6)
         self.moduleRefiner = Refiner()
 
     def encode(self, frames: Tensor) -> Pyramid:
@@ -79,10 +78,9 @@ class FeaturePyramid(nn.Module):
 class Decoder(nn.Module):
     """Computes the flow at one pyramid level, from its feature maps and the flow of the next coarser level."""
 
-    def __init__(self, level: int, align_corners: bool) -> None:
+    def __init__(self, level: int) -> None:
         """Build the densely connected flow decoder of one pyramid level. Attribute names match the checkpoint."""
         super().__init__()
-        self._align_corners = align_corners
         self.warp_scale = FLOW_SCALE / 2**level  # model output → pixels of this level
         channels = decoder_channels(level)
         if level < 6:  # level 6 is the coarsest, so it has no flow to upsample
@@ -107,7 +105,7 @@ class Decoder(nn.Module):
             x = leaky_relu(correlation(first, second), NEGATIVE_SLOPE)
         else:
             flow, features = self.moduleUpflow(flow), self.moduleUpfeat(features)
-            warped = warp(second, flow * self.warp_scale, self._align_corners)
+            warped = warp(second, flow * self.warp_scale)
             cost_volume = leaky_relu(correlation(first, warped), NEGATIVE_SLOPE)
             x = torch.cat([cost_volume, first, flow, features], dim=1)
         for layer in (self.moduleOne, self.moduleTwo, self.moduleThr, self.moduleFou, self.moduleFiv):
@@ -168,24 +166,24 @@ def correlation(first: Tensor, second: Tensor) -> Tensor:
     return torch.stack([(first * maps).mean(dim=1) for maps in shifted], dim=1)
 
 
-def warp(maps: Tensor, flow: Tensor, align_corners: bool) -> Tensor:
+def warp(maps: Tensor, flow: Tensor) -> Tensor:
     """Warp maps (B, D, h, w) with flow (B, 2, h, w): each pixel is sampled at the position that its flow points to.
 
     Pixels whose position is not fully inside the maps are zero. The original code ran on PyTorch 1.2, whose
-    `grid_sample` always behaved like `align_corners=True`. Passing False, the default of later PyTorch versions, shifts
-    the samples by up to half a pixel.
+    `grid_sample` always behaved like `align_corners=True`. The default of later PyTorch versions would shift the
+    samples by up to half a pixel.
     """
     batch, _, height, width = maps.shape
     x = torch.linspace(-1, 1, width, device=maps.device).view(1, 1, width).expand(batch, height, width)
     y = torch.linspace(-1, 1, height, device=maps.device).view(1, height, 1).expand(batch, height, width)
     grid = torch.stack([x + flow[:, 0] / ((width - 1) / 2), y + flow[:, 1] / ((height - 1) / 2)], dim=3)
-    sampled = grid_sample(torch.cat([maps, torch.ones_like(maps[:, :1])], dim=1), grid, align_corners=align_corners)
+    sampled = grid_sample(torch.cat([maps, torch.ones_like(maps[:, :1])], dim=1), grid, align_corners=True)
     warped = sampled[:, :-1]
     is_inside = sampled[:, -1:] > 0.999  # the added channel of ones is lower wherever zero padding was mixed in
     return warped * is_inside
 
 
-def load(path: Path, *, align_corners: bool) -> nn.Module:
-    model = build_without_init(partial(PwcNet, align_corners=align_corners))
+def load(path: Path) -> nn.Module:
+    model = build_without_init(PwcNet)
     load_state_dict_strict(model, read_checkpoint(path), path)
     return model

@@ -108,8 +108,12 @@ def _list_special_ways(reasons: Sequence[Message]) -> list[Way]:
     """Return what the reasons offer besides another folder and `overwrite`, such as `assume_unchanged`."""
     if any(reason is not UNACCEPTED_REASON for reason in reasons):  # accepting the old outputs would not be enough
         reasons = [reason for reason in reasons if reason is not UNACCEPTED_REASON]
-    hints = (hint for reason in reasons for group in reason.hints if OVERWRITE_HINT in group for hint in group)
-    return [Way(hint, _list_complete_settings(hint)) for hint in dict.fromkeys(hints) if hint not in CONFLICT_HINTS]
+    hints: list[Hint] = []
+    for reason in reasons:
+        for alternatives in reason.hints:
+            if OVERWRITE_HINT in alternatives:
+                hints += [hint for hint in alternatives if hint not in CONFLICT_HINTS]
+    return [Way(hint, _list_complete_settings(hint)) for hint in dict.fromkeys(hints)]
 
 
 def _find_way_to_overwrite(root: Location, outside: Sequence[SavedOutput]) -> Way:
