@@ -29,7 +29,7 @@ spec:
         spec:
           containers:
             - name: ray-head
-              image: &image registry.example/video-features:0.17.0
+              image: &image registry.example/video-features:0.18.0
               resources: {requests: {cpu: "4", memory: 16Gi}, limits: {cpu: "4", memory: 16Gi}}
               envFrom: [{secretRef: {name: s3}}]
     workerGroupSpecs:

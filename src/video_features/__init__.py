@@ -118,7 +118,7 @@ __all__ = [
     "table",
 ]
 
-__version__ = "0.17.0"
+__version__ = "0.18.0"
 
 keep_imports_eager()
 
