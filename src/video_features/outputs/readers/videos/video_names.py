@@ -125,14 +125,14 @@ class VideoNames:
         return Match(videos, match.is_exact and bool(videos), match.is_foreign)
 
     def match_recorded(self, path: str) -> list[SavedVideo]:
-        """Return the videos that are at an absolute path or URL.
+        """Return the videos that are at an absolute path or URL, or whose replacement in a moved project is there.
 
         If there are none, return the videos that used to be there, unless a different file has taken their place.
         """
         if path in self._by_path:  # without resolving links
             return _without_stale_videos(self._by_path[path])
         paths = list(_iter_absolute_forms(path))
-        if videos := _look_up(self._by_path, paths):
+        if videos := _look_up(self._by_path, paths) or _look_up(self._by_replaced_copy, paths):
             return _without_stale_videos(videos)
         file = get_fingerprint(path)
         return [video for video in _look_up(self._by_former_path, paths) if file is None or _may_be_file(video, file)]
@@ -296,6 +296,11 @@ class VideoNames:
     @cached_property
     def _by_path(self) -> VideosByName:
         return _group_by_name([(video.path, video) for video in self._videos if video.sources])
+
+    @cached_property
+    def _by_replaced_copy(self) -> VideosByName:
+        copies = ((source.replaced_copy, video) for video in self._videos for source in video.sources)
+        return _group_by_name([(path, video) for path, video in copies if path is not None])
 
     @cached_property
     def _by_size_and_time(self) -> dict[tuple[int | None, int | None], list[SavedVideo]]:
