@@ -1,6 +1,7 @@
 """A change of settings can be taken back, a recipe's files follow their outputs, and a project can move."""
 
 import json
+import os
 import shutil
 from contextlib import suppress
 from fractions import Fraction
@@ -123,6 +124,27 @@ def test_interrupted_overwrite_names_the_way_back_only_if_nothing_is_saved(forma
     with patch.object(sink_class, "write", interrupt), pytest.raises(KeyboardInterrupt):
         run(fps=4, format=format, overwrite=True)
     assert ("this run has saved nothing" in caplog.text) is not is_saved
+
+
+@pytest.mark.parametrize(
+    ("function", "target", "can_go_back"),
+    [("link", "/c_pixels.npy.replaced", True), ("replace", "/pixels/a_pixels.json", False)],
+)
+def test_way_back_after_an_interrupt_between_two_files(function, target, can_go_back, caplog):
+    """The interrupt comes while the old outputs are set aside, or between a new output's arrays and its sidecar."""
+    run(fps=2)
+    publish = getattr(os, function)
+
+    def interrupt(source, destination, **options):
+        if Path(destination).as_posix().endswith(target):
+            raise KeyboardInterrupt
+        publish(source, destination, **options)
+
+    with patch.object(os, function, interrupt), pytest.raises(KeyboardInterrupt):
+        run(fps=4, overwrite=True)
+    assert ("run the previous command again" in caplog.text) is can_go_back
+    run(fps=2, overwrite=not can_go_back)
+    assert count_rows() == {"a": 2, "b": 2, "c": 2}
 
 
 @pytest.mark.long
@@ -329,8 +351,12 @@ def test_video_that_was_damaged_after_its_extraction_still_fails_after_a_move(ho
     move(how)
     (after,) = status("out")
     assert (after.done, after.left, after.failed, after.conflicting) == (2, 0, before.failed, before.conflicting)
-    (unfinished,) = iter_unfinished(open_index("out"), list_run_groups(RunLog(Path("out"))))
-    assert unfinished.video.path == str(Path("v/c.mp4").resolve())
+    for _ in range(2):  # the rerun logs the video under its new path too
+        assert status("out")[0].videos == 3
+        (unfinished,) = iter_unfinished(open_index("out"), list_run_groups(RunLog(Path("out"))))
+        assert unfinished.video.path == str(Path("v/c.mp4").resolve())
+        assert open_index("out").list_unfinished_paths() == []  # it has its old output
+        run(fps=2)
 
 
 def test_prune_removes_an_old_output_after_a_move(move):

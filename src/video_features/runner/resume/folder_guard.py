@@ -111,9 +111,9 @@ class FolderGuard:
         self._has_entered = False
         self._replaced_markers: dict[KindMarker, bytes | None] = {}
         self._own_folders = set[tuple[str, str]]()  # the dated folder and the model's folder of what was set aside
-        self._names_left_in_place: dict[
-            str, set[str]
-        ] = {}  # by the model's folder, once outputs were set aside from it
+        self._is_setting_aside = False
+        # For each model whose outputs were set aside: the names of those that have stayed.
+        self._names_left_in_place: dict[ModelFolder, set[str]] = {}
 
     def check(self) -> None:
         """Raise OutputError if the run would mix two kinds of value. Nothing is written but the `VerdictLog`."""
@@ -271,6 +271,7 @@ class FolderGuard:
     def _set_aside(self, model: ModelFolder, outputs: Sequence[SavedOutput], leftovers: Leftovers) -> None:
         marker, sink = self._context.markers[model.extractor.name], self._context.sink
         names = {*(output.name for output in outputs), *leftovers}
+        self._is_setting_aside = True
         with (
             withdraw_from_recipes({marker.model_folder: names}, self._run, self._recipe),
             lock_model_folder(self._storage, marker.model_folder, self._run.claim_seconds),
@@ -281,7 +282,8 @@ class FolderGuard:
         if isinstance(sink, DatasetSink):
             sink.get_dataset(model.provenance).refresh()
         self._own_folders.add((folder, marker.model_folder))
-        self._names_left_in_place[marker.model_folder] = {output.name for output in model.listed} - names
+        self._is_setting_aside = False
+        self._names_left_in_place[model] = {output.name for output in model.listed} - names
         vars(self).pop("_replaced", None)
         count = pluralize(len(outputs) + len(leftovers), "old output")
         log.info(
@@ -449,7 +451,8 @@ class FolderGuard:
 
     def report_way_back(self) -> None:
         """Say how to undo a run that has set outputs aside, and has ended without saving any."""
-        if not self._own_folders or self._has_saved or self._has_taken_back:
+        has_moved_outputs = self.has_set_aside or self._is_setting_aside
+        if not has_moved_outputs or self._has_saved or self._has_taken_back:
             return
         with log_and_ignore((OutputError, OSError), log, "Cannot check whether the run has saved an output"):
             if not self._has_unreported_output():
@@ -457,10 +460,13 @@ class FolderGuard:
                 log.warning(Message("this run has saved nothing, and the old outputs are only set aside", hints=[hint]))
 
     def _has_unreported_output(self) -> bool:
-        """Return whether an output was saved just before an interrupt, which has kept it from being reported."""
-        for folder, old_names in self._names_left_in_place.items():
-            outputs = list_subfolder_outputs(self._storage.root, folder, with_unfinished=True)
-            if any(has_values(output) and output.name not in old_names for output in outputs):
+        """Return whether an interrupt came just after an output was saved, or between two of its files."""
+        for model, old_names in self._names_left_in_place.items():
+            folder = self._context.markers[model.extractor.name].model_folder
+            outputs = self._list_model_folder(model.extractor)
+            names = {output.name for output in outputs if has_values(output)}
+            names.update(list_leftovers(self._storage, folder, model.provenance.feature, outputs))
+            if not names <= old_names:
                 return True
         return False
 
