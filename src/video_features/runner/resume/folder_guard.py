@@ -271,13 +271,13 @@ class FolderGuard:
     def _set_aside(self, model: ModelFolder, outputs: Sequence[SavedOutput], leftovers: Leftovers) -> None:
         marker, sink = self._context.markers[model.extractor.name], self._context.sink
         names = {*(output.name for output in outputs), *leftovers}
-        self._is_setting_aside = True
         with (
             withdraw_from_recipes({marker.model_folder: names}, self._run, self._recipe),
             lock_model_folder(self._storage, marker.model_folder, self._run.claim_seconds),
         ):
             if marker.read(self._storage) == marker.kind:  # another job of this kind may be writing these files
                 leftovers = {}
+            self._is_setting_aside = True
             folder = set_aside(self._storage, marker.model_folder, outputs, leftovers)
         if isinstance(sink, DatasetSink):
             sink.get_dataset(model.provenance).refresh()
