@@ -111,8 +111,8 @@ class FolderGuard:
         self._has_entered = False
         self._replaced_markers: dict[KindMarker, bytes | None] = {}
         self._own_folders = set[tuple[str, str]]()  # the dated folder and the model's folder of what was set aside
-        self._is_setting_aside = False
-        # For each model whose outputs were set aside: the names of those that have stayed.
+        self._has_begun_to_set_aside = False
+        # For each model whose outputs were set aside: the names of the outputs that are still in its folder.
         self._names_left_in_place: dict[ModelFolder, set[str]] = {}
 
     def check(self) -> None:
@@ -277,12 +277,11 @@ class FolderGuard:
         ):
             if marker.read(self._storage) == marker.kind:  # another job of this kind may be writing these files
                 leftovers = {}
-            self._is_setting_aside = True
+            self._has_begun_to_set_aside = True
             folder = set_aside(self._storage, marker.model_folder, outputs, leftovers)
         if isinstance(sink, DatasetSink):
             sink.get_dataset(model.provenance).refresh()
         self._own_folders.add((folder, marker.model_folder))
-        self._is_setting_aside = False
         self._names_left_in_place[model] = {output.name for output in model.listed} - names
         vars(self).pop("_replaced", None)
         count = pluralize(len(outputs) + len(leftovers), "old output")
@@ -451,8 +450,7 @@ class FolderGuard:
 
     def report_way_back(self) -> None:
         """Say how to undo a run that has set outputs aside, and has ended without saving any."""
-        has_moved_outputs = self.has_set_aside or self._is_setting_aside
-        if not has_moved_outputs or self._has_saved or self._has_taken_back:
+        if not self._has_begun_to_set_aside or self._has_saved or self._has_taken_back:
             return
         with log_and_ignore((OutputError, OSError), log, "Cannot check whether the run has saved an output"):
             if not self._has_unreported_output():
