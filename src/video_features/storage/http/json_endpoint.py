@@ -51,12 +51,12 @@ def send_request(
             connection.request("GET" if body is None else "POST", target, body, dict(headers))
         except ConnectionError as error:  # a server may refuse a request, and hang up, before it has read the body
             send_error = error
-        response = http.client.HTTPResponse(_PollingReader(connection.sock, on_wait))  # type: ignore[arg-type]
-        try:
-            response.begin()
-        except OSError as error:
-            raise send_error or error from None
-        data = response.read(MAX_REPLY_BYTES + 1)
+        with http.client.HTTPResponse(_PollingReader(connection.sock, on_wait)) as response:  # type: ignore[arg-type]
+            try:
+                response.begin()
+            except OSError as error:
+                raise send_error or error from None
+            data = response.read(MAX_REPLY_BYTES + 1)
         if response.length and len(data) <= MAX_REPLY_BYTES:  # `length` counts the bytes that are still due
             raise http.client.IncompleteRead(data, response.length)
         return HttpReply(response.status, response.headers, data)
