@@ -69,6 +69,11 @@ def get_trained_rate(feature: str, model_name: str) -> TrainedRate | None:
     return None
 
 
+def turns_off_auto_step(settings: Mapping[str, Any]) -> bool:
+    """Return whether recorded settings choose their frames in another way than `frame_step="auto"`."""
+    return any(settings.get(name) is not None for name in FRAME_CHOOSING_SETTINGS)
+
+
 def get_unset_normalization(feature: str) -> dict[str, Any]:
     """Return the `mean` and `std` of the family's `ImageTransform`."""
     return {name: tuple(map(float, UNSET_PIXEL_SETTINGS[feature][name])) for name in ("mean", "std")}

@@ -6,7 +6,7 @@ from typing import Any
 
 from ..._utils.option_names import ALL_ALIASES
 from ...messages import AnyHint, Hint, Message, Setting, either, join_messages
-from ...model_info.trained_inputs import FRAME_CHOOSING_SETTINGS, get_trained_rate
+from ...model_info.trained_inputs import get_trained_rate, turns_off_auto_step
 from ...settings.player_defaults import AS_STORED_VALUES, AUTO, resolve_auto
 from ...settings.reference_config import IGNORE_CLONE_HINT
 from ...settings.vision_language_settings import COLUMN_ORDER, SERVED
@@ -203,8 +203,8 @@ def _describe_changed_settings(differences: Sequence[Difference], stored: Proven
 
 def _get_implied_step(provenance: Provenance) -> int | None:
     """A model whose default is "auto" records `frame_step=1` as None."""
-    has_other_choice = any(provenance.settings.get(name) is not None for name in FRAME_CHOOSING_SETTINGS)
-    return None if has_other_choice or get_trained_rate(provenance.feature, provenance.model_name) is None else 1
+    has_auto_step = get_trained_rate(provenance.feature, provenance.model_name) is not None
+    return 1 if has_auto_step and not turns_off_auto_step(provenance.settings) else None
 
 
 def _describe_other_source(stored: Provenance, current: Provenance) -> Message | None:

@@ -5,7 +5,7 @@ from dataclasses import fields
 from typing import Any, NamedTuple
 
 from ...messages import Hint, Message, Setting, Way, join_messages
-from ...model_info.trained_inputs import AUTO_STEP, FRAME_CHOOSING_SETTINGS, UNSET_PIXEL_SETTINGS
+from ...model_info.trained_inputs import AUTO_STEP, FRAME_CHOOSING_SETTINGS, UNSET_PIXEL_SETTINGS, turns_off_auto_step
 from ...outputs.comparison.differences import Difference
 from ...outputs.comparison.explain import is_implied_by_as_stored, list_changed_settings
 from ...outputs.provenance import Provenance
@@ -63,8 +63,7 @@ def find_resume_options(
         if is_implied or (value is None and not field.metadata["is_recorded_by_default"]):
             value = field.default
         elif value is None and key == "frame_step" and field.default == AUTO_STEP:
-            has_other_choice = any(old.get(name) is not None for name in FRAME_CHOOSING_SETTINGS)
-            value = field.default if has_other_choice else 1
+            value = field.default if turns_off_auto_step(old) else 1
         elif value is None and field.default is not None:
             value = UNSET_PIXEL_SETTINGS.get(feature, {}).get(key)
         if isinstance(value, list):
