@@ -33,7 +33,7 @@ RUNS: dict[str, tuple[str, dict[str, tuple[int, ...]]]] = {
     "resnet": ("--extraction-total 2", {"resnet": (2, 2048)}),
     "r21d": ("--stack-size 4 --step-size 100", {"r21d": (1, 512)}),
     "s3d": ("--stack-size 13", {"s3d": (1, 1024)}),
-    "i3d": ("--stack-size 10 --resize 224", {"rgb": (1, 1024), "flow": (1, 1024)}),
+    "i3d": ("--stack-size 10 --step-size 64 --resize 224", {"rgb": (1, 1024), "flow": (1, 1024)}),
     "raft": ("--extraction-total 2 --num-flow-updates 2", {"raft": (1, 2, 128, 128)}),
     "pwc": ("--extraction-total 2", {"pwc": (1, 2, 128, 128)}),
     "vggish": ("", {"vggish": (1, 128)}),
