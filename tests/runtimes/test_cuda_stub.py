@@ -619,6 +619,35 @@ def test_channels_last_is_only_for_tensor_cores() -> None:
         assert runtime.model.weight.is_contiguous(memory_format=torch.channels_last) == expected
 
 
+# The modes in which the first convolution is channels-last on an A100, for a model that gains, one that loses, and one
+# that has not been measured. benchmarks/README.md has the gains.
+CHANNELS_LAST_MODES = {
+    ("resnet", "resnet50"): ["default", "tf32", "fp16"],
+    ("r21d", "r2plus1d_18_16_kinetics"): ["fp16"],
+    ("s3d", "s3d"): ["tf32", "fp16"],
+}
+
+
+@pytest.mark.parametrize(("feature", "model"), CHANNELS_LAST_MODES)
+def test_channels_last_follows_the_measured_gain(feature: str, model: str, synthetic_checkpoint: Any) -> None:
+    weights, expected = str(synthetic_checkpoint(feature, model)), CHANNELS_LAST_MODES[feature, model]
+    on_stub(capability=80)(check_layouts)(feature=feature, weights=weights, expected=expected)
+
+
+def check_layouts(feature: str, weights: str, expected: list[str]) -> None:
+    modes: dict[str, dict[str, Any]] = {
+        "default": {},
+        "plain": {"runtime": "torch"},
+        "fp32": {"precision": "fp32"},
+        "tf32": {"tf32": True},
+        "fp16": {"precision": "fp16"},
+    }
+    for mode, settings in modes.items():
+        model = get_runner(load(feature, weights=weights, device="cuda", **settings)).runtime.model
+        kernel = next(parameter for parameter in model.parameters() if parameter.dim() >= 4)
+        assert (kernel.stride(1) == 1) == (mode in expected), mode
+
+
 @on_stub()
 def test_module_may_keep_a_plain_tensor_on_the_gpu() -> None:
     model = nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten())

@@ -21,6 +21,7 @@ class ModelFacts:
             weights.
         is_cpu_tuned: Whether the family has fixed architectures that `CpuTunedModel` suits, and makes faster.
         convolves_in_tf32: Whether an NVIDIA GPU convolves in TF32 by default. benchmarks/fast.py measures the error.
+        prefers_channels_last: Whether TF32 convolutions are faster in that layout, or None if nobody has measured it.
         fp16_models: The models, by `Stream.model`, whose published weights stay accurate in fp16, and far from
             overflowing. benchmarks/fast.py measures both. The result does not carry over to other weights.
         bf16_models: The same for bf16.
@@ -34,6 +35,7 @@ class ModelFacts:
     cpu_batch_size: int = 1
     is_cpu_tuned: bool = False
     convolves_in_tf32: bool = False
+    prefers_channels_last: bool | None = None
     fp16_models: tuple[str, ...] = ()
     bf16_models: tuple[str, ...] = ()
     fast_settings: Mapping[str, Any] = field(default_factory=dict)

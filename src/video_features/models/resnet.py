@@ -50,6 +50,7 @@ class ResNet(FrameModel):
         shares_gpu=True,
         is_cpu_tuned=True,
         convolves_in_tf32=True,
+        prefers_channels_last=True,
         fp16_models=("resnet50",),
         bf16_models=("resnet18", "resnet34", "resnet50"),
     )

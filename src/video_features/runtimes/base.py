@@ -60,6 +60,7 @@ class Placement:
         tf32: Whether a GPU may multiply in TF32, which has a 10-bit mantissa.
         tf32_convolutions: Whether a GPU may at least convolve in TF32, as it does by default in PyTorch.
         cuda_graphs: Whether recurring forward passes may be replayed as CUDA graphs.
+        prefers_channels_last: See `ModelFacts`.
     """
 
     device: Device
@@ -68,6 +69,7 @@ class Placement:
     tf32: bool = False
     cuda_graphs: bool = False
     tf32_convolutions: bool = False
+    prefers_channels_last: bool | None = None
 
 
 @dataclass(frozen=True)

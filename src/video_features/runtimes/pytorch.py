@@ -70,8 +70,7 @@ class TorchRuntime:
             # Before PyTorch 2.14, MPS ignores the strides of a convolution's weights, which a checkpoint can set:
             # https://github.com/pytorch/pytorch/issues/192212
             make_contiguous(model)
-        # Without tensor cores, channels-last is slower: https://github.com/pytorch/pytorch/issues/44943
-        self._is_channels_last = self._is_optimized and (placement.precision != "fp32" or placement.tf32)
+        self._is_channels_last = self._is_optimized and _gains_from_channels_last(placement)
         with self._device_lock():
             self.model = retry_with_spilling(lambda: model.eval().to(self._device))
         if self._is_channels_last:
@@ -173,6 +172,15 @@ class TorchRuntime:
 
     def _autocast(self) -> torch.autocast:
         return torch.autocast(self._device.type, DTYPES[self._placement.precision], enabled=self._uses_autocast)
+
+
+def _gains_from_channels_last(placement: Placement) -> bool:
+    """Without tensor cores, the layout is slower: https://github.com/pytorch/pytorch/issues/44943"""
+    if placement.precision != "fp32":
+        return True
+    if placement.prefers_channels_last is None:
+        return placement.tf32
+    return placement.prefers_channels_last and (placement.tf32 or placement.tf32_convolutions)
 
 
 def _create_graph_runner(model: nn.Module) -> CudaGraphRunner | None:

@@ -234,7 +234,8 @@ class I3D(ClipModel):
 
     @classmethod
     def get_model_facts(cls, settings: I3DSettings) -> ModelFacts:
-        facts = replace(super().get_model_facts(settings), shares_gpu=settings.streams == "rgb")
+        is_rgb_only = settings.streams == "rgb"  # otherwise, flow takes most of the memory and time
+        facts = replace(super().get_model_facts(settings), shares_gpu=is_rgb_only, prefers_channels_last=is_rgb_only)
         if settings.preprocessing == "ffmpeg":
             return replace(facts, decoded_side=settings.effective_resize[0], through_jpeg=True)
         return facts

@@ -67,7 +67,7 @@ class PwcNetSettings(FlowSettings):
 
 class PwcNet(FlowModel):
     name = "pwc"
-    model_facts = ModelFacts(convolves_in_tf32=True)
+    model_facts = ModelFacts(convolves_in_tf32=True, prefers_channels_last=False)
     card = CARD
     weights: ClassVar = {"pwc_net_sintel": WEIGHTS}
     selects_model = False

@@ -75,7 +75,7 @@ VARIANTS = {
 
 class R2Plus1D(ClipModel):
     name = "r21d"
-    model_facts = ModelFacts(shares_gpu=True, is_cpu_tuned=True, convolves_in_tf32=True)
+    model_facts = ModelFacts(shares_gpu=True, is_cpu_tuned=True, convolves_in_tf32=True, prefers_channels_last=False)
     structure = ModelStructure(feature_maps="layer4")
     dimension = get_dimension("r21d")
     transform = ImageTransform(

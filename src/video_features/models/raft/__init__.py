@@ -111,7 +111,7 @@ class Settings(FlowSettings):
 
 class Raft(FlowModel):
     name = "raft"
-    model_facts = ModelFacts(convolves_in_tf32=True)
+    model_facts = ModelFacts(convolves_in_tf32=True, prefers_channels_last=False)
     card = CARD
     weights: ClassVar = {
         name: Weights(
