@@ -620,7 +620,7 @@ def test_channels_last_is_only_for_tensor_cores() -> None:
 
 
 # The modes in which the first convolution is channels-last on an A100, for a model that gains, one that loses, and one
-# that has not been measured. benchmarks/README.md has the gains.
+# that declares no preference. benchmarks/README.md has the gains.
 CHANNELS_LAST_MODES = {
     ("resnet", "resnet50"): ["default", "tf32", "fp16"],
     ("r21d", "r2plus1d_18_16_kinetics"): ["fp16"],

@@ -281,8 +281,8 @@ class ExtractorCore:
             placement = self.fast_choices.apply_to(placement, settings, is_built_in=has_built_in_models(self))
         if device.type == "cuda":
             placement = replace(placement, prefers_channels_last=self.facts.prefers_channels_last)
-        if self.convolves_in_tf32 and placement.precision == "fp32" and not placement.tf32 and device.type == "cuda":
-            placement = replace(placement, tf32_convolutions="tf32" in list_native_formats(device))
+            if self.convolves_in_tf32 and placement.precision == "fp32" and not placement.tf32:
+                placement = replace(placement, tf32_convolutions="tf32" in list_native_formats(device))
         resolve_runtime(placement)
         return placement
 

@@ -21,7 +21,8 @@ class ModelFacts:
             weights.
         is_cpu_tuned: Whether the family has fixed architectures that `CpuTunedModel` suits, and makes faster.
         convolves_in_tf32: Whether an NVIDIA GPU convolves in TF32 by default. benchmarks/fast.py measures the error.
-        prefers_channels_last: Whether TF32 convolutions are faster in that layout, or None if nobody has measured it.
+        prefers_channels_last: Whether TF32 convolutions make a run faster in the channels-last layout. With None, the
+            gain is small or unknown, and only the setting `tf32` turns the layout on.
         fp16_models: The models, by `Stream.model`, whose published weights stay accurate in fp16, and far from
             overflowing. benchmarks/fast.py measures both. The result does not carry over to other weights.
         bf16_models: The same for bf16.
