@@ -10,6 +10,7 @@ from support.media.media_files import write_video
 from video_features import load
 from video_features.models import registry
 from video_features.models.base import FrameModel
+from video_features.models.i3d import I3D
 from video_features.models.resnet import ResNet
 from video_features.settings import FrameSettings, setting
 from video_features.weights import Weights
@@ -46,6 +47,23 @@ def test_subclass_inherits_no_measurement():
     assert ResNet.get_model_facts(ResNet.Settings()).fp16_models == ("resnet50",)
     facts = Tuned.get_model_facts(Tuned.Settings())
     assert (facts.is_built_in, facts.is_cpu_tuned, facts.fp16_models) == (False, False, ())
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({"streams": "rgb"}, True),
+        ({"flow_type": "tvl1"}, True),  # computed on the CPU
+        ({"flow_type": "raft"}, False),
+        ({"streams": "flow", "flow_type": "pwc"}, False),
+    ],
+)
+def test_i3d_prefers_channels_last_unless_it_runs_a_flow_model(settings, expected):
+    class Tuned(I3D):
+        name = "tuned"
+
+    assert I3D.get_model_facts(I3D.Settings(**settings)).prefers_channels_last is expected
+    assert Tuned.get_model_facts(Tuned.Settings(**settings)).prefers_channels_last is None
 
 
 def test_subclass_keeps_its_own_dimension():

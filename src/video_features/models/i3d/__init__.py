@@ -211,7 +211,9 @@ class I3DSettings(TrainedRateSettings):
 
 class I3D(ClipModel):
     name = "i3d"
-    model_facts = ModelFacts(is_cpu_tuned=True, convolves_in_tf32=True, fp16_models=("i3d_rgb", "i3d_tfhub"))
+    model_facts = ModelFacts(
+        is_cpu_tuned=True, convolves_in_tf32=True, prefers_channels_last=True, fp16_models=("i3d_rgb", "i3d_tfhub")
+    )
     structure = ModelStructure(published_name=str.capitalize)  # Mixed_4f
     card = CARD
     weights: ClassVar = {**REFERENCE, "raft": raft.Raft.weights["sintel"], "pwc": pwc.WEIGHTS, "i3d_tfhub": TFHUB}
@@ -234,8 +236,10 @@ class I3D(ClipModel):
 
     @classmethod
     def get_model_facts(cls, settings: I3DSettings) -> ModelFacts:
-        is_rgb_only = settings.streams == "rgb"  # otherwise, flow takes most of the memory and time
-        facts = replace(super().get_model_facts(settings), shares_gpu=is_rgb_only, prefers_channels_last=is_rgb_only)
+        facts = replace(super().get_model_facts(settings), shares_gpu=settings.streams == "rgb")
+        runs_flow_model = settings.streams != "rgb" and settings.flow_type in FLOW_MODELS
+        if facts.prefers_channels_last and runs_flow_model:  # which takes most of the time, and loses by that layout
+            facts = replace(facts, prefers_channels_last=False)
         if settings.preprocessing == "ffmpeg":
             return replace(facts, decoded_side=settings.effective_resize[0], through_jpeg=True)
         return facts
