@@ -2,7 +2,7 @@
 
     python benchmarks/reference.py CLONE [CASE ...] [--device cuda:0] [--chart docs/images/speed.svg]
 
-Run it on an idle machine. All cases take 40 to 80 minutes on two cores. It needs the extra `dev`, what harness.py
+Run it on an idle machine. All cases take about 80 minutes on two cores. It needs the extra `dev`, what harness.py
 needs, and the clone's own dependencies omegaconf, resampy and soundfile. peers/run_reference.py has the substitutions.
 """
 

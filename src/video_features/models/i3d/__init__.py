@@ -238,7 +238,8 @@ class I3D(ClipModel):
     def get_model_facts(cls, settings: I3DSettings) -> ModelFacts:
         facts = replace(super().get_model_facts(settings), shares_gpu=settings.streams == "rgb")
         runs_flow_model = settings.streams != "rgb" and settings.flow_type in FLOW_MODELS
-        if facts.prefers_channels_last and runs_flow_model:  # which takes most of the time, and loses by that layout
+        if facts.prefers_channels_last and runs_flow_model:
+            # RAFT and PWC-Net take most of the time, and are slower in channels-last.
             facts = replace(facts, prefers_channels_last=False)
         if settings.preprocessing == "ffmpeg":
             return replace(facts, decoded_side=settings.effective_resize[0], through_jpeg=True)
